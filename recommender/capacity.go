@@ -38,7 +38,7 @@ func (f *facts) keepsLimit(r size.Resource) bool {
 	if r == size.Memory && h.limitProtects {
 		return !h.unlimited(r)
 	}
-	return h.bursts(r) && f.policy.Limits != LimitsRatio
+	return h.hasLimitAboveRequest(r) && f.policy.Limits != LimitsRatio
 }
 
 // limitFalls reports whether an ordinary scale-down lowers the limit of a resource too. Usually it does not: a limit reserves nothing on a
@@ -57,7 +57,7 @@ func (f *facts) limitFalls(r size.Resource) bool {
 
 // mayBeGuaranteed reports whether the pods have the QoS class Guaranteed, as far as is known. No resize in place may change that.
 func (h *History) mayBeGuaranteed() bool {
-	isEqual := func(r size.Resource) bool { return h.Limits.Get(r) > 0 && !h.bursts(r) }
+	isEqual := func(r size.Resource) bool { return h.Limits.Get(r) > 0 && !h.hasLimitAboveRequest(r) }
 	return isEqual(size.CPU) && isEqual(size.Memory) && !h.Pods.Burstable
 }
 
@@ -67,7 +67,7 @@ func (h *History) isBurstableAnyway(r size.Resource) bool {
 	if r == size.CPU {
 		return h.Pods.Burstable || h.unlimited(size.Memory)
 	}
-	return h.Pods.Burstable || h.unlimited(size.CPU) || h.bursts(size.CPU)
+	return h.Pods.Burstable || h.unlimited(size.CPU) || h.hasLimitAboveRequest(size.CPU)
 }
 
 // sidecarLimits forbids a scale-down that would lower a limit of a sidecar which no policy names. A proxy or a log shipper may need more
@@ -98,13 +98,13 @@ func (f *facts) cpuLimitMayFall() bool {
 }
 
 // NeedsCPUHeadroom reports whether usage should stay well below the CPU request. It is known only within Decide.
-func (h *History) NeedsCPURoom() bool { return h.needsCPURoom }
+func (h *History) NeedsCPUHeadroom() bool { return h.needsCPUHeadroom }
 
 // idleMillis is the mean usage below which a service counts as nearly idle.
 const idleMillis = 100
 
 // needsCPUHeadroom reports whether a CPU request that only just covers the usage would do harm.
-func (f *facts) needsCPURoom() bool {
+func (f *facts) needsCPUHeadroom() bool {
 	h := f.history
 	switch {
 	case h.Pods.Stateful && !f.policy.ForSidecar:
@@ -119,7 +119,7 @@ func (f *facts) needsCPURoom() bool {
 		return true // A runtime such as a JVM collects garbage in bursts that ten-minute values do not show.
 	case h.Limits.Known:
 		// A limit that equals the request would fall with it. The service would be near that limit all day, and keep needing temporary CPU.
-		return f.cpuLimitMayFall() && !h.bursts(size.CPU)
+		return f.cpuLimitMayFall() && !h.hasLimitAboveRequest(size.CPU)
 	default: // There may be a limit. Where throttling is not measured, usage near the request is taken for a shortage.
 		return f.showsCPULimit || len(h.Usage) == 0 || !h.Usage[len(h.Usage)-1].ThrottlingKnown
 	}
@@ -132,7 +132,7 @@ func (h *History) showsCPULimit() bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && t.Kind != TroubleStarved })
+	return slices.ContainsFunc(h.Incidents, func(t Incident) bool { return t.Kind.IsCPU() && t.Kind != IncidentStarved })
 }
 
 // allowedLimit rounds a needed limit up to the policy's steps. The result is at most the policy's maximum, or the present capacity if that
@@ -171,7 +171,7 @@ func (d *draft) raiseLimit(r size.Resource) {
 	}
 	d.neededLimits.Set(r, d.allowedLimit(r, floor.Amount))
 	if d.neededLimits.Get(r) < floor.Amount {
-		d.limitedBy[r] = d.maximum(r, d.policy.Max.Get(r))
+		d.limitedBy[r] = d.maximumFinding(r, d.policy.Max.Get(r))
 		d.limited = append(d.limited, Reason{reason.PolicyMaximum, fmt.Sprintf("it needs a limit of %s, and %s",
 			Amount(r, floor.Amount), d.policy.describeMax(r, d.policy.Max.Get(r)))})
 	}
@@ -194,7 +194,7 @@ func (d *draft) nameRaisedLimits() {
 // requestFor returns the request that goes with a capacity, at the present ratio of request to limit. It subtracts a little before it
 // rounds up, so that a floating-point error does not cost a whole step.
 func (f *facts) requestFor(r size.Resource, capacity int64) int64 {
-	if !f.history.bursts(r) {
+	if !f.history.hasLimitAboveRequest(r) {
 		return capacity
 	}
 	return int64(math.Ceil(float64(f.history.Current.Get(r))*(float64(capacity)/float64(f.history.capacity(r))) - 1e-3))
@@ -212,9 +212,9 @@ func (f *facts) largestRequest(capacity int64) int64 {
 
 // reachableCapacity returns the highest memory capacity up to most that the service can get, but at least the current one. That may be less
 // than most, because a limit that keeps its ratio moves in larger steps than its request.
-func (f *facts) reachable(most int64) int64 {
+func (f *facts) reachableCapacity(most int64) int64 {
 	h := f.history
-	keepsRatio := h.bursts(size.Memory) && !f.keepsLimit(size.Memory)
+	keepsRatio := h.hasLimitAboveRequest(size.Memory) && !f.keepsLimit(size.Memory)
 	if keepsRatio && h.Current.MemoryBytes > 0 {
 		return int64(float64(f.largestRequest(most)) / float64(h.Current.MemoryBytes) * float64(h.Limits.MemoryBytes))
 	}
@@ -231,9 +231,9 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 	}
 	lasting := size.Limits{CPUMillis: d.lastingCPU.LimitMillis, MemoryBytes: d.CurrentLimits.MemoryBytes}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		isPinned := d.exactPin(r) != nil || d.endsPlan(r)
+		isPinned := d.exactPin(r) != nil || d.isReverting(r)
 		switch {
-		case isPinned && !d.history.bursts(r): // Request and limit are equal, so a person who pins the request means both.
+		case isPinned && !d.history.hasLimitAboveRequest(r): // Request and limit are equal, so a person who pins the request means both.
 		case d.keepsLimit(r):
 			limits.Set(r, d.keptLimit(r, requests.Get(r), limits.Get(r)))
 		case !d.limitFalls(r):
@@ -244,7 +244,7 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 		limit := cmp.Or(d.pinnedLimit(r, requests.Get(r)), limits.Get(r))
 		limits.Set(r, max(limit, d.restoredLimit(r, requests.Get(r))))
 	}
-	if d.history.bursts(size.Memory) && limits.MemoryBytes != d.CurrentLimits.MemoryBytes {
+	if d.history.hasLimitAboveRequest(size.Memory) && limits.MemoryBytes != d.CurrentLimits.MemoryBytes {
 		limits.Set(size.Memory, ceilDiv(limits.MemoryBytes, 1<<20)<<20) // a ratio gives odd numbers of bytes
 	}
 	return limits
@@ -268,7 +268,7 @@ func (d *draft) keptLimit(r size.Resource, request, scaled int64) int64 {
 	switch {
 	case limit > request:
 		return limit
-	case !d.history.bursts(r):
+	case !d.history.hasLimitAboveRequest(r):
 		return request
 	default:
 		return request + d.policy.limitGap(r)

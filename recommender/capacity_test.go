@@ -91,9 +91,9 @@ func drawLimits(t *rapid.T, h *recommender.History) {
 	for i := range h.NearLimit {
 		h.NearLimit[i].MemoryBytes *= max(1, memory)
 	}
-	for i := range h.Trouble {
-		if h.Trouble[i].Kind == recommender.TroubleThrashing {
-			h.Trouble[i].MemoryBytes *= max(1, memory)
+	for i := range h.Incidents {
+		if h.Incidents[i].Kind == recommender.IncidentThrashing {
+			h.Incidents[i].MemoryBytes *= max(1, memory)
 		}
 	}
 }

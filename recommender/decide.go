@@ -80,7 +80,7 @@ type Decision struct {
 	// Lasting is zero unless a part of the CPU in Current, Recommended or Target is temporary. Provisional and Partial have no such part.
 	Lasting LastingCPU
 	// Overrides is zero unless the service has a minimum for certain hours, or a pin that ends.
-	Plans PlannedSizes
+	Overrides OverrideSizes
 	// StartupBoost is that of the policy, if the policy enforces CPU.
 	StartupBoost StartupBoost
 	// Expires is when the service should be evaluated again: a deciding floor or a guardrail's wait ends, or an override begins. It is zero
@@ -130,9 +130,9 @@ type stages struct {
 }
 
 var allStages = stages{
-	caps:       []func(*draft){capMemory, capToPins, asleep},
+	caps:       []func(*draft){capMemory, capToPins, keepAsleep},
 	floors:     floorFuncs,
-	remarks:    []func(*draft){changeNotApplied, crashLoop, oomCap, crashing, unsizedResources, unlikelyLimit, rolledBack, fewBusyPods, atAutoscalersMaximum},
+	remarks:    []func(*draft){reportChangeNotApplied, reportOOMLoop, reportOOMCap, reportCrashes, unsizedResources, reportUnlikelyLimit, rolledBack, reportFewBusyPods, atAutoscalersMaximum},
 	guardrails: guardrails,
 }
 
@@ -141,17 +141,17 @@ var allStages = stages{
 var guardrails = []guardrail{
 	{holds: unknownSize},
 	{holds: neededMemory},
-	{holds: unknownUsage, passesRescue: true},
-	{holds: doubtfulPolicy, passesRescue: true, passesSurge: true, passesPlan: true},
-	{holds: mode},
-	{holds: autoscaler, passesRescue: true},
-	{holds: unlikelyUse, passesRescue: true},
+	{holds: unknownUsage, exemptsRescue: true},
+	{holds: doubtfulPolicy, exemptsRescue: true, exemptsSurge: true, exemptsOverride: true},
+	{holds: forbiddenByMode},
+	{holds: autoscaler, exemptsRescue: true},
+	{holds: implausibleUsage, exemptsRescue: true},
 	{holds: unlikelyKills},
-	{delays: tooManyRaises, passesRescue: true, passesSurge: true, passesPlan: true},
-	{delays: revertBackoff, passesSurge: true},
-	{delays: coolDown, passesRescue: true, passesSurge: true, passesPlan: true},
-	{delays: hours, passesRescue: true, passesSurge: true, passesPlan: true},
-	{delays: planAhead, passesRescue: true},
+	{delays: tooManyRaises, exemptsRescue: true, exemptsSurge: true, exemptsOverride: true},
+	{delays: revertBackoff, exemptsSurge: true},
+	{delays: coolDown, exemptsRescue: true, exemptsSurge: true, exemptsOverride: true},
+	{delays: outsideHours, exemptsRescue: true, exemptsSurge: true, exemptsOverride: true},
+	{delays: planAhead, exemptsRescue: true},
 }
 
 // Decide says how big the service should be. The package's documentation describes the stages.
@@ -166,11 +166,11 @@ func Decide(p *Policy, h *History) Decision {
 		d.addRemarks(p)
 		return d
 	}
-	f := allStages.findFacts(p, enforced)
-	d := allStages.conclude(f)
-	d.notePlans(p, enforced)
+	f := allStages.prepareFacts(p, enforced)
+	d := allStages.decideFromFacts(f)
+	d.setOverrideSizes(p, enforced)
 	d.noteEarlierReleases(p, enforced)
-	d.Advice = append(smallerHeap(p, h, &d), f.autoscalerAdvice(&d)...)
+	d.Advice = append(adviseSmallerHeap(p, h, &d), f.autoscalerAdvice(&d)...)
 	d.Replay = f.replayedReplicas(&d)
 	if len(observed) > 0 {
 		// Decide once more with all signals, to tell people what enforcing them would change.
@@ -183,25 +183,27 @@ func Decide(p *Policy, h *History) Decision {
 }
 
 // decide runs the stages once, without what Decide adds before and after them.
-func decide(p *Policy, h *History, s *stages) Decision { return s.conclude(s.findFacts(p, h)) }
+func decide(p *Policy, h *History, s *stages) Decision {
+	return s.decideFromFacts(s.prepareFacts(p, h))
+}
 
 // prepareFacts returns the facts, including the revert of each override that has ended. Whether a service returns to its earlier size
 // depends on what it would have without the override, so this may run the stages on a history without it.
-func (s *stages) findFacts(p *Policy, h *History) *facts {
+func (s *stages) prepareFacts(p *Policy, h *History) *facts {
 	f := newFacts(p, *h)
-	f.findWayBack(h, func(without *History) Decision {
-		return s.conclude(newFacts(p.withoutMinimums().withoutTeamsMin(size.Resources[:]...), *without))
+	f.revertEndedOverrides(h, func(without *History) Decision {
+		return s.decideFromFacts(newFacts(p.withoutMinHours().withoutTeamsMin(size.Resources[:]...), *without))
 	})
-	f.findPartOfWayBack(s)
+	f.revertTeamMinimumsPartly(s)
 	return f
 }
 
 // decideFromFacts finds the floors, computes the recommended size and the target, and fills in the rest of the decision.
-func (s *stages) conclude(f *facts) Decision {
-	f, floors := f.withoutLoan(f.findFloors(s.floors))
+func (s *stages) decideFromFacts(f *facts) Decision {
+	f, floors := f.withoutForbiddenTemporaryCPU(f.findFloors(s.floors))
 	d := s.findTarget(f, floors)
-	followsLoadInPlace := d.isElastic && d.followsLoad(size.CPU)
-	lendsLimit := followsLoadInPlace && d.raisesCPULimit() && d.planCause(size.CPU) != reason.TeamMinimum
+	followsLoadInPlace := d.mayGetTemporaryCPU && d.followsLoad(size.CPU)
+	lendsLimit := followsLoadInPlace && d.raisesCPULimit() && d.overrideCause(size.CPU) != reason.TeamMinimum
 	if d.isSurging() || lendsLimit {
 		// A part of the CPU is temporary. A second run without that part gives the lasting size, which belongs in templates and reports.
 		d.noteLasting(&s.findTarget(f.withoutSurge(floors)).Decision)
@@ -213,10 +215,10 @@ func (s *stages) conclude(f *facts) Decision {
 	d.noteManifestMemory()
 	d.noteShortage()
 	d.noteSideEffects()
-	d.expireAtNextPlan(f.policy, f.history)
+	d.expireAtNextOverride(f.policy, f.history)
 	d.SizesReplicas, d.StartupBoost = f.sizesReplicas(), f.startupBoost()
 	d.NeedsRestart = d.needsRestart()
-	d.settleDisruption()
+	d.decideDisruption()
 	d.noteRoutine()
 	d.KilledMemoryBytes, d.FollowedUsage = f.history.killedMemory(), f.followedUsage()
 	d.Reasons = append(d.Reasons, d.remarks...)
@@ -229,20 +231,20 @@ func (d *draft) needsRestart() bool {
 	if d.Target.MemoryBytes >= d.Current.MemoryBytes {
 		return false
 	}
-	if d.endsPlan(size.Memory) && !d.pins[size.Memory].isPartial {
+	if d.isReverting(size.Memory) && !d.pins[size.Memory].mayNeedRestart {
 		return false // It only reverts an override whose extra memory no running replica relies on.
 	}
 	if d.settingNeedsRestart() {
 		return true
 	}
-	return d.probes() && d.probeNeedsRestart()
+	return d.isProbingCache() && d.probeNeedsRestart()
 }
 
 // findTarget returns a draft with the recommended size, the target, and the partial and provisional sizes.
 func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	d := s.recommend(f, floors)
 	d.applyGuardrails(s.guardrails)
-	if part := d.largestChange(d.Recommended); part != d.Recommended {
+	if part := d.limitToMaxChange(d.Recommended); part != d.Recommended {
 		d.Partial, d.PartialLimits = part, d.limitsFor(part)
 	}
 	if slices.ContainsFunc(d.Reasons, isProvisional) {
@@ -284,11 +286,11 @@ type draft struct {
 	Decision
 	*facts
 
-	silent    []Step   // the rule's steps that give no amount, and say what data it lacks
-	explained [3]bool  // by resource: one of the Reasons already explains the need
-	held      []Reason // why something does not change, or not yet
-	limited   []Reason // why the service gets less than it needs
-	remarks   []Reason // the least important reasons, which are listed last
+	stepsWithoutData []Step   // the rule's steps that give no amount, and say what data it lacks
+	explained        [3]bool  // by resource: one of the Reasons already explains the need
+	held             []Reason // why something does not change, or not yet
+	limited          []Reason // why the service gets less than it needs
+	remarks          []Reason // the least important reasons, which are listed last
 
 	neededLimits   size.Limits // what the floors ask of limits that are sized apart from their requests
 	temporaryLimit int64       // the CPU limit during a surge, if it changes without its request
@@ -319,7 +321,7 @@ func newDraft(f *facts) *draft {
 }
 
 // addReason adds a reason that explains the need for a resource.
-func (d *draft) because(r size.Resource, code, message string) {
+func (d *draft) addReason(r size.Resource, code, message string) {
 	d.explained[r] = true
 	d.Reasons = append(d.Reasons, Reason{code, message})
 }
@@ -353,7 +355,7 @@ func (d *draft) raisesCPULimit() bool {
 
 // isRescue reports whether the recommended change of a resource is an urgent and lasting raise, such as after an OOM kill.
 func (d *draft) isRescue(r size.Resource) bool {
-	if r == size.CPU && d.isElastic {
+	if r == size.CPU && d.mayGetTemporaryCPU {
 		return d.isUrgent(r) && d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.Temporary }) != nil
 	}
 	return d.isUrgent(r)

@@ -52,14 +52,14 @@ const (
 
 // adviseSmallerHeap advises a lower value for a fixed heap that is far above the usage. It makes the decision a second time with that
 // value, so that the advice promises exactly what following it would free.
-func smallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
+func adviseSmallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
 	settings := h.EffectiveSettings()
 	if len(settings) == 0 || d.Modes.Memory == ModeOff || !h.mayAdviseHeap(settings) {
 		return nil
 	}
 	s, peak := settings[len(settings)-1], h.MemoryPeak(h.Now.Add(-Window))
 	advised := roundHeapUp(WithHeadroom(peak, heapHeadroom))
-	if advised > times(1-leastFreedShare, s.Bytes) || !h.hasSettledMemory(peak) {
+	if advised > times(1-leastFreedShare, s.Bytes) || !h.hasStableMemory(peak) {
 		return nil
 	}
 	withAdvice := *h
@@ -89,15 +89,15 @@ func (h *History) mayAdviseHeap(settings []Setting) bool {
 	isRecentOtherValue := func(then Setting) bool {
 		return h.Now.Sub(then.LastSeen) < Window && math.Abs(float64(then.Bytes-s.Bytes)) > settingTolerance*float64(s.Bytes)
 	}
-	isRecentIncident := func(t Trouble) bool {
-		return slices.Contains([]TroubleKind{TroubleCrash, TroubleEviction, TroubleThrashing}, t.Kind) && h.Now.Sub(t.Time) < Window
+	isRecentIncident := func(t Incident) bool {
+		return slices.Contains([]IncidentKind{IncidentCrash, IncidentEviction, IncidentThrashing}, t.Kind) && h.Now.Sub(t.Time) < Window
 	}
 	switch {
 	case !s.Heap, s.Mode == SettingFollows:
 		return false
 	case h.Pods.Stateful:
 		return false // The heap of a database may hold a cache that is not warm yet.
-	case len(h.Signals) > 0, len(h.NearLimit) > 0, slices.ContainsFunc(h.Trouble, isRecentIncident):
+	case len(h.Signals) > 0, len(h.NearLimit) > 0, slices.ContainsFunc(h.Incidents, isRecentIncident):
 		return false // A replica may have been stopped before it reached its peak.
 	case slices.ContainsFunc(settings, isRecentOtherValue):
 		return false // A part of the usage was measured with another heap size.
@@ -119,7 +119,7 @@ func heapWasLowered(settings []Setting) bool {
 }
 
 // hasStableMemory reports whether a week of memory usage is known, and the usage had nearly reached the given peak two days ago already.
-func (h *History) hasSettledMemory(peak int64) bool {
+func (h *History) hasStableMemory(peak int64) bool {
 	var known time.Duration
 	for _, slot := range h.Since(h.Now.Add(-Window)) {
 		if slot.MemoryReplicas > 0 {

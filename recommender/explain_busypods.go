@@ -22,7 +22,7 @@ const (
 //
 // The usage of each pod is not stored, only the total and that of the busiest pod. The total divided by the busiest pod's usage is the
 // highest number of pods that can be that busy.
-func fewBusyPods(d *draft) {
+func reportFewBusyPods(d *draft) {
 	h := d.history
 	if !h.Pods.OnePerNode {
 		return

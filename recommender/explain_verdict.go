@@ -46,9 +46,9 @@ type Finding struct {
 func (d *draft) findingOf(floor *Floor) Finding {
 	found := Finding{Reason: Reason{floor.Cause.Code, cmp.Or(floor.brief, floor.Cause.Message)}, Amount: floor.evidence, Release: floor.release}
 	if pin := d.pins[floor.Resource]; pin != nil && found.Code == reason.Pinned {
-		found.End = cmp.Or(pin.beside, pin).End
+		found.End = cmp.Or(pin.floorPin, pin).End
 	}
-	if reason.IsWayBack(found.Code) {
+	if reason.IsRevert(found.Code) {
 		found.Message = d.describeEnd(floor.Resource)
 	}
 	return found
@@ -72,19 +72,19 @@ func (d *draft) verdict(r size.Resource) Verdict {
 	switch {
 	case d.raises(r), d.raisesLimitAlone(r):
 		return Verdict{Cause: d.causeOfRaise(r), Obstacle: d.Verdicts[r].Obstacle, Urgent: isUrgent}
-	case staysAsItIs && bound.Code == reason.PolicyMaximum && d.lacks(r):
+	case staysAsItIs && bound.Code == reason.PolicyMaximum && d.needsMoreThanItHas(r):
 		return Verdict{Cause: d.causeOfNeed(r), Obstacle: bound, Urgent: isUrgent}
 	case d.changes(r):
 		v := Verdict{Cause: d.causeOfScaleDown(r), Obstacle: d.Verdicts[r].Obstacle}
 		endsSooner := d.Partial.Get(r) > d.Recommended.Get(r) // The policy allows only a part at once.
 		if v.Cause.Code == needsLess[r] && !endsSooner {
-			v.Floor = d.endOfScaleDown(r)
+			v.Floor = d.floorOfScaleDown(r)
 		}
 		return v
 	case bound.Code != "" && bound.Code != reason.PolicyMaximum:
 		return Verdict{Obstacle: bound, Urgent: bound.Code != reason.DirectReads}
 	default:
-		return d.verdictOfKept(r)
+		return d.verdictOfUnchanged(r)
 	}
 }
 
@@ -94,7 +94,7 @@ func (d *draft) raisesLimitAlone(r size.Resource) bool {
 }
 
 // needsMoreThanItHas reports whether the service needs a higher request or limit than it has.
-func (d *draft) lacks(r size.Resource) bool {
+func (d *draft) needsMoreThanItHas(r size.Resource) bool {
 	return d.Need.Get(r) > d.Current.Get(r) || d.limitFloor(r) != nil
 }
 
@@ -105,37 +105,37 @@ func (d *draft) causeOfRaise(r size.Resource) Finding {
 	}
 	least := d.policy.Min.Get(r)
 	// The policy's minimum is the cause if nothing else calls for more, or if it gives more than the need does, even after an OOM kill.
-	minimumDecides := !d.lacks(r) || least > d.policy.roundUp(r, d.Need.Get(r))
+	minimumDecides := !d.needsMoreThanItHas(r) || least > d.policy.roundUp(r, d.Need.Get(r))
 	if least > d.Current.Get(r) && minimumDecides {
-		return d.minimum(r)
+		return d.minimumFinding(r)
 	}
 	// If the policy ties CPU to memory, the other resource may call for a much larger size than this one does. The policy is then the
 	// cause, unless the raise is urgent: people have to learn of a shortage.
 	followsOther := d.policy.relatesResources() && d.Recommended.Get(r) > d.policy.roundUp(r, d.Need.Get(r))
-	if d.Adjustments[r].Urgent || (d.lacks(r) && !followsOther) {
+	if d.Adjustments[r].Urgent || (d.needsMoreThanItHas(r) && !followsOther) {
 		return d.causeOfNeed(r)
 	}
-	return d.causeOfFit(r)
+	return d.causeFromPolicy(r)
 }
 
 // causeOfNeed returns what calls for more than the service has. A pin or a minimum that decides the amount comes first. Next comes an
 // urgent shortage, such as an OOM kill, even if the usage that came with it calls for a little more.
 func (d *draft) causeOfNeed(r size.Resource) Finding {
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
-	if deciding != nil && reason.IsPlanned(deciding.Cause.Code) {
+	if deciding != nil && reason.IsOverride(deciding.Cause.Code) {
 		return d.findingOf(deciding)
 	}
 	urgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent })
 	if floor := cmp.Or(urgent, deciding, d.limitFloor(r)); floor != nil {
 		return d.findingOf(floor)
 	}
-	return d.usage(r, needsMore[r])
+	return d.usageFinding(r, needsMore[r])
 }
 
 // causeOfScaleDown returns the main cause of a recommended scale-down.
 func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	code := d.Adjustments[r].Cause
-	override := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == code && reason.IsPlanned(code) })
+	override := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == code && reason.IsOverride(code) })
 	switch {
 	case d.Recommended.Get(r) < d.Need.Get(r) && d.limitedBy[r].Code == reason.PolicyMaximum:
 		return d.limitedBy[r]
@@ -146,27 +146,27 @@ func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	case override != nil && override.Amount < d.Current.Get(r):
 		return d.findingOf(override)
 	case d.Need.Get(r) < d.Current.Get(r):
-		return d.usage(r, needsLess[r])
+		return d.usageFinding(r, needsLess[r])
 	default:
-		return d.causeOfFit(r)
+		return d.causeFromPolicy(r)
 	}
 }
 
 // floorOfScaleDown returns the floor that stops a scale-down above what the rule asks for, or the zero Finding.
-func (d *draft) endOfScaleDown(r size.Resource) Finding {
+func (d *draft) floorOfScaleDown(r size.Resource) Finding {
 	floor := d.highestFloor(r, func(f *Floor) bool { return f.request == d.Need.Get(r) && f.Cause.Code != reason.MemoryUsed })
-	if floor == nil || floor.request <= d.policy.roundUp(r, d.rule.Size.Get(r)) {
+	if floor == nil || floor.request <= d.policy.roundUp(r, d.ruleNeed.Size.Get(r)) {
 		return Finding{}
 	}
 	return d.findingOf(floor)
 }
 
 // isUsage reports whether the floor only says that the service uses that much, which needs no mention beside its usage.
-func (f *Floor) isUsage() bool { return f.slides || f.Cause.Code == reason.MemoryUsed }
+func (f *Floor) isUsage() bool { return f.isRenewedByUsage || f.Cause.Code == reason.MemoryUsed }
 
 // causeFromPolicy returns the cause of a change that the need for the resource does not explain. That is a pin, or else the sizes that the
 // policy allows.
-func (d *draft) causeOfFit(r size.Resource) Finding {
+func (d *draft) causeFromPolicy(r size.Resource) Finding {
 	if pin := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == reason.Pinned }); pin != nil && !d.policy.relatesResources() {
 		return d.findingOf(pin) // The pin changes only the limit.
 	}
@@ -177,21 +177,21 @@ func (d *draft) causeOfFit(r size.Resource) Finding {
 }
 
 // verdictOfUnchanged says why a resource stays as it is. It returns the zero Verdict if the usage calls for just that amount.
-func (d *draft) verdictOfKept(r size.Resource) Verdict {
+func (d *draft) verdictOfUnchanged(r size.Resource) Verdict {
 	current := d.Current.Get(r)
 	keeps := func(f *Floor) bool { return f.request > 0 && d.policy.roundUp(r, f.request) >= current }
 	override := d.highestFloor(r, func(f *Floor) bool {
-		return reason.IsPlanned(f.Cause.Code) && !reason.IsWayBack(f.Cause.Code) && keeps(f)
+		return reason.IsOverride(f.Cause.Code) && !reason.IsRevert(f.Cause.Code) && keeps(f)
 	})
 	if override != nil {
 		return Verdict{Obstacle: d.findingOf(override)}
 	}
-	asked := d.rule.Size.Get(r)
+	asked := d.ruleNeed.Size.Get(r)
 	wouldFall := asked > 0 && float64(d.policy.roundUp(r, asked)) < (1-d.policy.MinChange.Down)*float64(current)
 	if !wouldFall {
 		return Verdict{}
 	}
-	v := Verdict{Cause: d.usage(r, needsLess[r])}
+	v := Verdict{Cause: d.usageFinding(r, needsLess[r])}
 	// Prefer a floor for a real need to a hold. A hold tells people to wait or to supply data, which would be in vain while the service
 	// needs the amount anyway.
 	needed := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindNeed && keeps(f) })
@@ -204,11 +204,11 @@ func (d *draft) verdictOfKept(r size.Resource) Verdict {
 	chosen := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == reason.OwnersSize && keeps(f) })
 	switch floor := cmp.Or(chosen, needed, deciding); {
 	case d.policy.Min.Get(r) >= current:
-		v.Obstacle = d.minimum(r)
+		v.Obstacle = d.minimumFinding(r)
 	case floor == nil, floor.isUsage():
 		return Verdict{}
 	// What is left to lower is too little for a resize.
-	case floor.Cause.Code == reason.PolicySize, reason.IsWayBack(floor.Cause.Code):
+	case floor.Cause.Code == reason.PolicySize, reason.IsRevert(floor.Cause.Code):
 		return Verdict{}
 	default:
 		v.Obstacle = d.findingOf(floor)
@@ -219,12 +219,12 @@ func (d *draft) verdictOfKept(r size.Resource) Verdict {
 	return v
 }
 
-func (d *draft) minimum(r size.Resource) Finding {
+func (d *draft) minimumFinding(r size.Resource) Finding {
 	least := d.policy.Min.Get(r)
 	return Finding{Reason: Reason{reason.PolicySize, d.policy.describeMin(r, least)}, Amount: least}
 }
 
-func (d *draft) maximum(r size.Resource, most int64) Finding {
+func (d *draft) maximumFinding(r size.Resource, most int64) Finding {
 	// Name the maximum as the service's team has written it, and not the largest allowed size below it, so that the team recognizes it.
 	if d.policy.isTeamsMax(r) {
 		most = max(most, d.policy.Max.Get(r))
@@ -234,12 +234,12 @@ func (d *draft) maximum(r size.Resource, most int64) Finding {
 
 // usageFinding returns the rule's explanation of a resource under the given code, with the usage as its Amount. The Amount is 0 if the rule
 // did not go by usage, as with the advice of an outside recommender.
-func (d *draft) usage(r size.Resource, code string) Finding {
-	if d.isReturning[r] {
+func (d *draft) usageFinding(r size.Resource, code string) Finding {
+	if d.revertsUnsized[r] {
 		return Finding{Reason: Reason{d.endCode(r), d.describeEnd(r)}}
 	}
 	found := Finding{Reason: Reason{Code: code}}
-	step := findStep(d.rule.Steps, r)
+	step := findStep(d.ruleNeed.Steps, r)
 	if step == nil {
 		return found
 	}

@@ -43,8 +43,8 @@ type claim struct {
 // claims judges by the policy and the history alone, and by nothing that the recommender has concluded from them.
 func claims(p *recommender.Policy, h *recommender.History, r size.Resource) []claim {
 	has := h.Current.Get(r)
-	troubled := func(kinds ...recommender.TroubleKind) bool {
-		return slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool { return slices.Contains(kinds, t.Kind) })
+	troubled := func(kinds ...recommender.IncidentKind) bool {
+		return slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool { return slices.Contains(kinds, t.Kind) })
 	}
 	signalled := func(kill bool) bool {
 		return slices.ContainsFunc(h.Signals, func(s recommender.Signal) bool { return s.Kill == kill })
@@ -53,20 +53,20 @@ func claims(p *recommender.Policy, h *recommender.History, r size.Resource) []cl
 		return s.ThrottledSeconds > 0 || !s.ThrottlingKnown
 	})
 	wasLent := slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} })
-	wasPlanned := len(h.Pins) > 0 || slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return reason.IsPlanned(c.MemoryCause) })
+	wasPlanned := len(h.Pins) > 0 || slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return reason.IsOverride(c.MemoryCause) })
 	advises := func(direction int64) bool { return h.Advice != nil && direction*(h.Advice.Size.Get(r)-has) > 0 }
 	return []claim{
 		{`it was OOM-killed at \S+$`, "memory", "raised", signalled(true)},
 		{`it ran out of memory at`, "memory", "raised", signalled(false)},
 		{`it was about to run out of memory`, "memory", "raised", len(h.NearLimit) > 0},
-		{`it was evicted for`, "memory", "raised", troubled(recommender.TroubleEviction)},
-		{`it (was thrashing|has thrashed) for`, "memory", "raised", troubled(recommender.TroubleThrashing)},
+		{`it was evicted for`, "memory", "raised", troubled(recommender.IncidentEviction)},
+		{`it (was thrashing|has thrashed) for`, "memory", "raised", troubled(recommender.IncidentThrashing)},
 		{`its setting `, "memory", "raised", len(h.Settings) > 0},
 		{`its usage (reached|came close)`, "memory", "raised", true},
 		{`it used at most`, "memory", "lowered", true},
 		{`.* after the last scale-down|an earlier scale-down`, "memory CPU", "raised", len(h.Changes) > 1},
 		{`it was (about to be )?throttled`, "CPU", "raised", wasThrottled},
-		{`it waited for CPU`, "CPU", "raised", troubled(recommender.TroubleStarved)},
+		{`it waited for CPU`, "CPU", "raised", troubled(recommender.IncidentStarved)},
 		{`it used .* when it was busy|it has short peaks|its recent load`, "CPU", "raised", true},
 		{`its HPA would otherwise need`, "CPU", "raised", h.Autoscaler.ByCPU},
 		{`its HPA aims at .* of the memory request`, "memory", "raised", h.Autoscaler.ByMemory},

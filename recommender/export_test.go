@@ -51,9 +51,9 @@ func DecideShuffled(seed uint64, p *Policy, h *History) Decision {
 	s := allStages
 	s.floors = slices.Clone(s.floors)
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(s.floors), reflect.Swapper(s.floors))
-	f := s.findFacts(p, h)
-	d := s.conclude(f)
-	d.notePlans(p, h)
+	f := s.prepareFacts(p, h)
+	d := s.decideFromFacts(f)
+	d.setOverrideSizes(p, h)
 	d.Advice, d.Replay = f.autoscalerAdvice(&d), f.replayedReplicas(&d)
 	return d
 }

@@ -11,23 +11,23 @@ import (
 // facts is all that a floor may depend on: the policy, the history, and what follows from those two alone. It holds no other floor
 // and no part of the decision, so the order in which floors are found cannot matter.
 type facts struct {
-	policy  *Policy
-	history *History
-	rule    Need // what the policy's rule asks for
+	policy   *Policy
+	history  *History
+	ruleNeed Need // what the policy's rule asks for
 
 	// policyForLimits rounds memory limits. It is the policy without the fine steps of a request that follows the load or the usage.
 	policyForLimits *Policy
 
-	pins      [3]*Pin     // the pin that decides each resource, or nil
-	underPlan [3]*episode // the changes that overrides have made, if the present amount still comes from them, or nil
-	adopted   [2]int64    // CPU and memory: an override's request that a person has since written into the manifest, or 0
+	pins            [3]*Pin            // the pin that decides each resource, or nil
+	overridePeriods [3]*overridePeriod // the changes that overrides have made, if the present amount still comes from them, or nil
+	adoptedRequests [2]int64           // CPU and memory: an override's request that a person has since written into the manifest, or 0
 
-	releases  releaseLog        // nil unless the running releases have changed
-	abandoned []abandonedPeriod // when the releases ran that have been rolled back
-	forgotten *release          // the release that was rolled back last, among those whose signals were dropped, or nil
+	releases         releaseLog        // nil unless the running releases have changed
+	abandonedPeriods []abandonedPeriod // when the releases ran that have been rolled back
+	lastRolledBack   *release          // the release that was rolled back last, among those whose signals were dropped, or nil
 
 	// revertsUnsized is true for a resource that the rule does not size, and whose need is the amount from before an override.
-	isReturning [3]bool
+	revertsUnsized [3]bool
 
 	// A setting is the memory that the program in the container is configured to use, such as for its heap. A refusal is a request that
 	// this program rejected for lack of memory.
@@ -36,12 +36,12 @@ type facts struct {
 	uselessRefusals []Signal  // refusals that more memory would not have prevented; they are not among the history's signals
 	whyNotBurstable string    // why the memory request may not fall below rare peaks, although the rule asks for that
 
-	showsCPULimit bool // the limits are unknown, but throttling or a signal shows that there is one for CPU
-	isElastic     bool // CPU can be added for a surge of load, and taken back afterwards
-	lastingCPU    CPU  // the current CPU without its temporary part
-	lastingRule   Need // what the rule would ask for if the service had only lastingCPU
+	showsCPULimit      bool // the limits are unknown, but throttling or a signal shows that there is one for CPU
+	mayGetTemporaryCPU bool // CPU can be added for a surge of load, and taken back afterwards
+	lastingCPU         CPU  // the current CPU without its temporary part
+	lastingRuleNeed    Need // what the rule would ask for if the service had only lastingCPU
 
-	cachedBudget     *budget
+	cachedBudget     *memoryBudget
 	cachedOwnersCPU  CPU
 	cachedReplay     *replay
 	cachedKnowsCache *bool
@@ -50,45 +50,45 @@ type facts struct {
 // newFacts prepares a copy of the history, and asks the rule what the service needs. The order of the calls matters, because each may read
 // what those above it have set.
 func newFacts(p *Policy, h History) *facts {
-	f := &facts{policy: p.forPins(&h).withRoomFor(h.Current), history: &h}
+	f := &facts{policy: p.forPins(&h).withSoftMaxRaisedTo(h.Current), history: &h}
 
 	// First prepare the past sizes, because everything else reads them. Finding the author of a change needs all signals, so it comes
 	// before the calls that drop some.
 	f.policyForLimits, h.traits = f.policy, p.Traits()
-	h.needsCalmCPU = f.losesRoomForGood() || h.Autoscaler.scalesBy(size.CPU)
+	h.needsCalmCPU = f.mayLoseNodeCapacity() || h.Autoscaler.scalesBy(size.CPU)
 	h.traits.FollowsLoad = (h.traits.FollowsLoad || f.followsUnderAverageValue()) && !h.needsCalmCPU
-	h.noteGaps()
+	h.noteMissingSeries()
 	h.Changes = withAuthors(p, &h)
 	f.forgetAbandonedReleases()
 	h.lasting = withoutTemporaryCPU(h.Changes)
 	f.findAdoptions()
-	f.findEpisodes()
+	f.findOverridePeriods()
 	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
-	h.needsCPURoom = f.needsCPURoom()
+	h.needsCPUHeadroom = f.needsCPUHeadroom()
 
 	// A forced pin and a fixed setting take signals out of the history. The remaining signals decide whether the memory limit protects the
 	// service against rare peaks, so that its request may follow the recent usage.
 	f.findPins()
 	f.readSettings()
-	f.checkBursts()
+	f.decideLimitProtection()
 
 	// The steps to which sizes are rounded depend on that decision, and on what the rule asks for.
-	f.rule = p.Rule.Need(&h)
-	f.useFineSteps(f.isTiny)
+	f.ruleNeed = p.Rule.Need(&h)
+	f.useFineSteps(f.growsBelowFirstStep)
 	f.policyForLimits = f.policy
 	f.useFineSteps(f.followsLoad)
 	f.useWholeCores()
 
 	// These two may replace what the rule has asked for.
 	f.findLastingCPU()
-	f.returnUnsized()
+	f.revertUnsizedResources()
 	return f
 }
 
 // ruleSizes reports whether the rule sizes a resource, also if it lacks the data at the moment.
 func (f *facts) ruleSizes(r size.Resource) bool {
-	return f.rule.Size.Get(r) > 0 || findStep(f.rule.Steps, r) != nil
+	return f.ruleNeed.Size.Get(r) > 0 || findStep(f.ruleNeed.Steps, r) != nil
 }
 
 // sizesReplicas reports whether the rule, the policy's bounds or an override decide the number of replicas. It ignores whether the rule has
@@ -101,7 +101,7 @@ func (f *facts) sizesReplicas() bool {
 	case h.traits.SizesReplicas, p.Min.Replicas > 0, p.Max.Replicas > 0:
 		return true
 	default:
-		return f.plansReplicas()
+		return f.overridesReplicas()
 	}
 }
 
@@ -159,11 +159,11 @@ func (f *facts) useFineSteps(meets func(size.Resource) bool) {
 
 // growsBelowFirstStep reports whether a request has to grow, but to less than one step of the policy. With steps of 50m, a request of 5m
 // that needs 8m would otherwise grow tenfold.
-func (f *facts) isTiny(r size.Resource) bool {
+func (f *facts) growsBelowFirstStep(r size.Resource) bool {
 	if f.policy.relatesResources() {
 		return false // The steps of CPU and memory belong together.
 	}
-	current, need := f.history.Current.Get(r), max(f.rule.Size.Get(r), f.policy.Min.Get(r))
+	current, need := f.history.Current.Get(r), max(f.ruleNeed.Size.Get(r), f.policy.Min.Get(r))
 	hasToGrow := current > 0 && current < need
 	return hasToGrow && need < f.policy.Step.Get(r)
 }

@@ -11,19 +11,19 @@ import (
 // of pairs (Policy.Catalogue). With the last two, CPU and memory are coupled: they change together.
 
 // sizeRange is a range of sizes, both ends included.
-type span struct{ low, high size.Size }
+type sizeRange struct{ low, high size.Size }
 
-func everySize() span {
-	return span{high: size.Size{CPUMillis: size.MaxCPUMillis, MemoryBytes: size.MaxMemoryBytes, Replicas: size.MaxReplicas}}
+func allSizes() sizeRange {
+	return sizeRange{high: size.Size{CPUMillis: size.MaxCPUMillis, MemoryBytes: size.MaxMemoryBytes, Replicas: size.MaxReplicas}}
 }
 
-func (s *span) contains(r size.Resource, amount int64) bool {
+func (s *sizeRange) contains(r size.Resource, amount int64) bool {
 	return s.low.Get(r) <= amount && amount <= s.high.Get(r)
 }
 
 // bounds returns the sizes that the policy allows.
-func (p *Policy) bounds() span {
-	allowed := everySize()
+func (p *Policy) bounds() sizeRange {
+	allowed := allSizes()
 	allowed.low = p.Min
 	for _, r := range size.Resources {
 		if most := p.Max.Get(r); most > 0 {
@@ -35,13 +35,13 @@ func (p *Policy) bounds() span {
 
 // withSoftMaxRaisedTo returns the policy with each soft maximum raised to the current size, and to the largest entry of the catalogue. A
 // soft maximum is a default that nobody has chosen, so it must not scale down a service that is already larger.
-func (p *Policy) withRoomFor(current size.Size) *Policy {
+func (p *Policy) withSoftMaxRaisedTo(current size.Size) *Policy {
 	if covers(p.bounds().high, current) && len(p.Catalogue) == 0 {
 		return p
 	}
 	largest := current
 	if p.MemoryPerCore > 0 {
-		largest = larger(current, p.fit(current, size.Size{}, everySize()))
+		largest = larger(current, p.fit(current, size.Size{}, allSizes()))
 	}
 	for _, entry := range p.Catalogue {
 		largest = larger(largest, entry)
@@ -58,7 +58,7 @@ func (p *Policy) withRoomFor(current size.Size) *Policy {
 // fit returns the smallest allowed size within the range that covers the need, or else the one that covers most of it. The current size
 // counts as allowed, so a service that has enough is not raised just to reach a step. If the range contains no allowed size, the service
 // keeps its current one.
-func (p *Policy) fit(need, current size.Size, within span) size.Size {
+func (p *Policy) fit(need, current size.Size, within sizeRange) size.Size {
 	fitted := size.Size{Replicas: fitStep(need.Replicas, current.Replicas, 1, within.low.Replicas, within.high.Replicas)}
 	if !p.coupled() {
 		fitted.CPUMillis = fitStep(need.CPUMillis, current.CPUMillis, p.Step.CPUMillis, within.low.CPUMillis, within.high.CPUMillis)
@@ -103,7 +103,7 @@ func fitStep(need, current, step, low, high int64) int64 {
 
 // fitCatalogue returns the first entry in the range that covers the need. If none does, it returns the one that covers most of the memory,
 // and among those most of the CPU. ok is false if no entry is in the range.
-func (p *Policy) fitCatalogue(need size.Size, within span) (best size.Size, ok bool) {
+func (p *Policy) fitCatalogue(need size.Size, within sizeRange) (best size.Size, ok bool) {
 	var bestCPU, bestMemory int64
 	for _, entry := range p.Catalogue {
 		if !within.contains(size.CPU, entry.CPUMillis) || !within.contains(size.Memory, entry.MemoryBytes) {
@@ -119,7 +119,7 @@ func (p *Policy) fitCatalogue(need size.Size, within span) (best size.Size, ok b
 
 // fitRatio returns the fewest steps of CPU, each with its memory, that cover the need, as far as the range allows. The second result is
 // false if no number of steps is in the range.
-func (p *Policy) fitRatio(need size.Size, within span) (size.Size, bool) {
+func (p *Policy) fitRatio(need size.Size, within sizeRange) (size.Size, bool) {
 	step := p.coupledStep()
 	least := max(ceilDiv(within.low.CPUMillis, step.CPUMillis), ceilDiv(within.low.MemoryBytes, step.MemoryBytes), 1)
 	most := min(within.high.CPUMillis/step.CPUMillis, within.high.MemoryBytes/step.MemoryBytes)

@@ -33,11 +33,11 @@ type Floor struct {
 	// Decides marks the floor that keeps the resource from being smaller. No floor is marked if the rule asks for more than all of them.
 	Decides bool
 
-	kind    floorKind
-	slides  bool  // it comes from the latest usage, so End moves on with each ten minutes of data
-	notable bool  // the cause is among the reasons even if the floor changes nothing
-	cap     int64 // the memory capacity at which its raises stop; 0 means memoryBudget.cap
-	request int64 // the request that satisfies the floor; set by resolve
+	kind             floorKind
+	isRenewedByUsage bool  // it comes from the latest usage, so End moves on with each ten minutes of data
+	isAlwaysReported bool  // the cause is among the reasons even if the floor changes nothing
+	cap              int64 // the memory capacity at which its raises stop; 0 means memoryBudget.cap
+	request          int64 // the request that satisfies the floor; set by resolve
 
 	evidence int64  // see Finding.Amount
 	brief    string // replaces a message that is too long to be a part of a sentence
@@ -62,12 +62,12 @@ type floorFunc func(*facts) []Floor
 
 // floorFuncs find all floors. Their order does not matter.
 var floorFuncs = []floorFunc{
-	killed, nearLimit, thrashing, thrashedAt, directReads, evicted, pastTrouble, memoryProbation,
+	oomFloors, nearLimitFloor, thrashingFloor, pastThrashingFloor, directReads, evictionFloor, holdAfterIncidents, memoryProbation,
 	memoryUsed, limitAbovePeak, memoryFollows, pageCache, unknownCache,
-	fixedSetting, followingSetting, unknownSetting, uselessRefusals, restartForbidden,
-	surge, beyondSurgeCap, beforeSurge, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeak, cpuProbation,
+	fixedSetting, followingSetting, unknownSetting, settingTooSmall, restartForbidden,
+	surgeFloors, beyondSurgeCap, lastingCPUFloor, cpuUsed, cpuThrottled, cpuAtLimit, raisedForThrottling, cpuStarved, cpuPeakFloor, cpuProbation,
 	pinned, minHours, teamMinimum, raisedByOwner,
-	replicasUsed, unhealthy, autoscaledSize, reservedByInit, sidecarLimits, copiedTemplate, placeholder, missingData, newService, barelySeen,
+	replicasUsed, holdWhileUnhealthy, autoscaledSize, reservedByInit, sidecarLimits, copiedTemplate, placeholder, missingData, newService, barelySeen,
 }
 
 // findFloors returns the floors in force.
@@ -75,7 +75,7 @@ func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
 	for _, find := range funcs {
 		floors = append(floors, find(f)...)
 	}
-	return slices.DeleteFunc(f.withoutOverruled(floors), func(floor Floor) bool { return floor.Amount <= 0 && !floor.notable })
+	return slices.DeleteFunc(f.withoutOverruled(floors), func(floor Floor) bool { return floor.Amount <= 0 && !floor.isAlwaysReported })
 }
 
 // hold returns a floor that forbids a scale-down.
@@ -89,12 +89,12 @@ func (f *facts) holdLasting(r size.Resource, cause Reason, end time.Time) Floor 
 }
 
 // limitedFloor returns a floor at the present memory, for a service that is short of memory and that only a person can help.
-func (f *facts) cannotRaise(cause Reason, end time.Time) Floor {
-	return Floor{Resource: size.Memory, Amount: f.history.Current.MemoryBytes, Cause: cause, End: end, kind: kindLimited, notable: true}
+func (f *facts) limitedFloor(cause Reason, end time.Time) Floor {
+	return Floor{Resource: size.Memory, Amount: f.history.Current.MemoryBytes, Cause: cause, End: end, kind: kindLimited, isAlwaysReported: true}
 }
 
 // floorAboveLimit returns a floor that keeps the limit 20 % above one that proved too small.
-func clearOf(r size.Resource, tooSmall int64, cause Reason, end time.Time) Floor {
+func floorAboveLimit(r size.Resource, tooSmall int64, cause Reason, end time.Time) Floor {
 	return Floor{Resource: r, Amount: times(clearance, tooSmall), Limit: true, Cause: cause, End: end, evidence: tooSmall}
 }
 
@@ -110,7 +110,7 @@ func (f *facts) asksForMore(floor *Floor) bool {
 // by the same factor, so an agent that knows only requests and keeps the ratio arrives at that limit too.
 func (f *facts) resolve(floor Floor) Floor {
 	h, r := f.history, floor.Resource
-	floor.Amount = min(floor.Amount, everySize().high.Get(r))
+	floor.Amount = min(floor.Amount, allSizes().high.Get(r))
 	floor.Limit = floor.Limit && h.Limits.Get(r) > 0
 	if r == size.Memory && floor.cap != uncapped && f.asksForMore(&floor) {
 		floor = f.cutToCap(floor)
@@ -140,9 +140,9 @@ func (f *facts) resolve(floor Floor) Floor {
 
 // cutToCap lowers a floor of memory to its cap, and says so in the floor's message.
 func (f *facts) cutToCap(floor Floor) Floor {
-	most := cmp.Or(floor.cap, f.budget().cap())
+	most := cmp.Or(floor.cap, f.memoryBudget().cap())
 	if floor.Limit {
-		most = f.reachable(most)
+		most = f.reachableCapacity(most)
 	} else {
 		most = f.largestRequest(most)
 	}
@@ -158,7 +158,7 @@ func (f *facts) cutToCap(floor Floor) Floor {
 	if f.asksForMore(&floor) {
 		return floor
 	}
-	return f.cannotRaise(Reason{reason.MemoryCap, floor.Cause.Message + ": check its source, or set a larger size yourself"}, floor.End)
+	return f.limitedFloor(Reason{reason.MemoryCap, floor.Cause.Message + ": check its source, or set a larger size yourself"}, floor.End)
 }
 
 // compareFloors sorts floors by resource. Within a resource, the floor that asks for most comes first, and among equal ones the floor that
@@ -208,11 +208,11 @@ func (d *Decision) highestFloor(r size.Resource, meets func(*Floor) bool) *Floor
 // markDeciding marks the floor that sets the request, or else one that sets a limit above the request.
 func (d *draft) markDeciding(r size.Resource) {
 	setsRequest := d.highestFloor(r, func(f *Floor) bool { return f.request >= d.Need.Get(r) })
-	if floor := cmp.Or(d.troubleAt(r, setsRequest), setsRequest, d.limitFloor(r)); floor != nil {
+	if floor := cmp.Or(d.incidentFloorAt(r, setsRequest), setsRequest, d.limitFloor(r)); floor != nil {
 		floor.Decides = true
 		// Floors from the latest usage end every ten minutes. If they set Expires, a fifth of all services would be due at the same moment,
 		// for a scale-down that can wait for the next routine evaluation.
-		if floor.Temporary || !floor.slides {
+		if floor.Temporary || !floor.isRenewedByUsage {
 			d.expireAt(floor.End)
 		}
 	}
@@ -223,7 +223,7 @@ func (d *draft) markDeciding(r size.Resource) {
 //
 // After the raise for a kill, floors such as that for the page cache keep whatever the service has. That is the kill's amount rounded up,
 // so those floors are the highest, and would wrongly be named as the cause of the size.
-func (d *draft) troubleAt(r size.Resource, highest *Floor) *Floor {
+func (d *draft) incidentFloorAt(r size.Resource, highest *Floor) *Floor {
 	if highest == nil || highest.request != d.Current.Get(r) || r != size.Memory {
 		return nil
 	}
@@ -252,7 +252,7 @@ func (d *draft) applyNeeds(r size.Resource) {
 		case floor.kind == kindLimited:
 			d.limited, d.limitedBy[r] = append(d.limited, floor.Cause), d.findingOf(floor)
 		case slices.Contains(d.Reasons, floor.Cause):
-		case isHighest || isShortage || floor.notable:
+		case isHighest || isShortage || floor.isAlwaysReported:
 			d.State, d.Reasons = StateOK, append(d.Reasons, floor.Cause)
 			d.explained[r] = d.explained[r] || isHighest || isShortage || byRule <= d.Current.Get(r)
 		}
@@ -285,7 +285,7 @@ func (d *draft) applyHold(r size.Resource) {
 	}
 	for i := range d.Floors {
 		floor := &d.Floors[i]
-		if floor.Resource == r && floor.notable && !hasCode(slices.Concat(d.limited, d.Reasons, d.held), floor.Cause.Code) {
+		if floor.Resource == r && floor.isAlwaysReported && !hasCode(slices.Concat(d.limited, d.Reasons, d.held), floor.Cause.Code) {
 			d.remarks = append(d.remarks, floor.Cause)
 		}
 	}

@@ -27,9 +27,9 @@ const (
 	// notableThrottling is how many seconds of throttling in one slot are worth a mention in the explanation.
 	notableThrottling = 30
 	// shortFloorLifetime is how long a floor lasts that rests on little evidence, such as one throttled slot, which may be a wrong sample.
-	briefLifetime = 24 * time.Hour
+	shortFloorLifetime = 24 * time.Hour
 	// temporaryCPUWait is how long a shortage waits for temporary CPU. If none has come by then, the shortage asks for a lasting raise.
-	answerTime = time.Hour
+	temporaryCPUWait = time.Hour
 	// peakDistance is how far apart two peaks have to be to count as two.
 	peakDistance = 30 * time.Minute
 )
@@ -46,7 +46,7 @@ func cpuAtLimit(f *facts) []Floor {
 		return nil
 	}
 	when := "for 30 minutes"
-	if worst.longest < atLimitSlots {
+	if worst.longestSlots < atLimitSlots {
 		when = "on " + Date(time.Unix(worst.end-slotSeconds, 0))
 	}
 	cause := Reason{reason.CPUAtLimit, fmt.Sprintf("it was throttled at its CPU limit of %s %s", Amount(size.CPU, worst.limit), when)}
@@ -66,7 +66,7 @@ func raisedForThrottling(f *facts) []Floor {
 	}
 	h := f.history
 	for _, raise := range slices.Backward(h.lastingCPULimits()) {
-		end := raise.time.Add(briefLifetime)
+		end := raise.time.Add(shortFloorLifetime)
 		if raise.to < raise.from || !h.Now.Before(end) {
 			break
 		}
@@ -81,26 +81,26 @@ func raisedForThrottling(f *facts) []Floor {
 // cpuStarved doubles the CPU request of a service that waits for CPU on a busy node and cannot get temporary CPU. As in cpuAtLimit, the
 // floor is at least halfway to the owner's request.
 func cpuStarved(f *facts) (floors []Floor) {
-	if f.isElastic || !f.ruleSizes(size.CPU) {
+	if f.mayGetTemporaryCPU || !f.ruleSizes(size.CPU) {
 		return nil
 	}
-	for _, signal := range f.cpuSignals(f.history.Now.Add(-briefLifetime)) {
-		if signal.Kind == TroubleStarved {
-			floor := f.floorsFor(signal)[0]
+	for _, signal := range f.cpuSignals(f.history.Now.Add(-shortFloorLifetime)) {
+		if signal.Kind == IncidentStarved {
+			floor := f.floorsForSignal(signal)[0]
 			floor.Amount = min(max(floor.Amount, (signal.CPUMillis+f.ownersCPU().RequestMillis)/2), f.surgeCap().RequestMillis)
-			floor.End, floor.Urgent = signal.Time.Add(briefLifetime), false
+			floor.End, floor.Urgent = signal.Time.Add(shortFloorLifetime), false
 			floors = append(floors, floor)
 		}
 	}
-	return withoutCovered(floors)
+	return withoutRedundantFloors(floors)
 }
 
 // isHandledByTemporaryCPU reports whether the service got temporary CPU for the shortage in a slot, or may still get some. The wait has a
 // deadline, because none ever comes if the service has no agent, or an agent that cannot resize it in place.
-func (f *facts) isLeftToSurge(slot *Slot) bool {
+func (f *facts) isHandledByTemporaryCPU(slot *Slot) bool {
 	start := time.Unix(slot.Start, 0)
-	deadline := start.Add(SlotLength + answerTime)
-	return f.isElastic && (f.history.Now.Before(deadline) || f.history.hadTemporaryCPU(start, deadline))
+	deadline := start.Add(SlotLength + temporaryCPUWait)
+	return f.mayGetTemporaryCPU && (f.history.Now.Before(deadline) || f.history.hadTemporaryCPU(start, deadline))
 }
 
 // lastingCPULimits returns the lasting changes of the CPU limit.
@@ -128,13 +128,13 @@ func (f *facts) limitHidesCPU() bool { return f.ruleSizes(size.CPU) && !f.histor
 // noteThrottling mentions the latest throttling of the last hour in the explanation of CPU, whether or not it causes a raise.
 func (d *draft) noteThrottling() {
 	var text string
-	for past, slots := range d.history.stretches(d.history.Since(d.history.Now.Add(-time.Hour))) {
+	for past, slots := range d.history.slotRuns(d.history.Since(d.history.Now.Add(-time.Hour))) {
 		for _, slot := range slots {
 			if slot.ThrottledSeconds < notableThrottling {
 				continue
 			}
 			text = fmt.Sprintf("it was throttled for %d s in the ten minutes from %s", slot.ThrottledSeconds, Date(time.Unix(slot.Start, 0)))
-			if !past.settled || slot.Starting {
+			if !past.isPastStartTime || slot.Starting {
 				text += ", while a replica was starting"
 			}
 		}
@@ -145,14 +145,14 @@ func (d *draft) noteThrottling() {
 }
 
 // cpuShortage is a period in which a service was at its CPU limit. The first 30 minutes after a start are never a part of one.
-type shortage struct {
-	limit        int64 // the highest CPU limit in the period, in millicores
-	end          int64 // Unix time
-	run, longest int   // consecutive slots: those at the end of the period, and the most that it had
-	throttled    bool  // throttling was measured, in a slot in which no replica was starting
-	inStart      bool  // the service has been at its limit ever since it started
-	afterRaise   bool  // the latest start came with a raise of CPU
-	passed       bool  // usage fell while the limit stayed the same; the period was not just cut off by the next start
+type cpuShortage struct {
+	limit                      int64 // the highest CPU limit in the period, in millicores
+	end                        int64 // Unix time
+	currentSlots, longestSlots int   // consecutive slots: those at the end of the period, and the most that it had
+	throttled                  bool  // throttling was measured, in a slot in which no replica was starting
+	inStart                    bool  // the service has been at its limit ever since it started
+	afterRaise                 bool  // the latest start came with a raise of CPU
+	endedByItself              bool  // usage fell while the limit stayed the same; the period was not just cut off by the next start
 }
 
 // worstShortage returns the shortage with the highest limit among those that call for more CPU, and when it stops calling for more.
@@ -162,23 +162,23 @@ type shortage struct {
 //   - It ended without a raise.
 //   - It took at most twice as long as an earlier start that ended without a raise.
 //   - The start came with a raise, and the shortage lasted less than half an hour.
-func (f *facts) worstShortage() (worst shortage, end time.Time) {
-	var counting []shortage
+func (f *facts) worstShortage() (worst cpuShortage, end time.Time) {
+	var counting []cpuShortage
 	longestStart := 0
 	for _, s := range f.shortages() {
-		isBrief := s.longest < atLimitSlots
+		isBrief := s.longestSlots < atLimitSlots
 		switch {
-		case s.inStart && s.passed:
-			longestStart = max(longestStart, s.longest)
-		case s.inStart && (s.longest <= 2*longestStart || isBrief && s.afterRaise):
+		case s.inStart && s.endedByItself:
+			longestStart = max(longestStart, s.longestSlots)
+		case s.inStart && (s.longestSlots <= 2*longestStart || isBrief && s.afterRaise):
 		case s.throttled || !isBrief:
 			counting = append(counting, s)
 		}
 	}
 	for _, s := range counting {
 		lifetime := Window
-		if len(counting) == 1 && s.longest < atLimitSlots {
-			lifetime = briefLifetime
+		if len(counting) == 1 && s.longestSlots < atLimitSlots {
+			lifetime = shortFloorLifetime
 		}
 		if until := time.Unix(s.end, 0).Add(lifetime); s.limit >= worst.limit && !f.history.Now.After(until) {
 			worst, end = s, until
@@ -189,31 +189,31 @@ func (f *facts) worstShortage() (worst shortage, end time.Time) {
 
 // shortages returns the CPU shortages of the last 8 days, oldest first. The current slot, which is not over yet, counts only once it has
 // enough seconds of throttling.
-func (f *facts) shortages() (all []shortage) {
+func (f *facts) shortages() (all []cpuShortage) {
 	h := f.history
 	slots := h.Since(h.Now.Add(-Window))
 	if n := len(slots); n == 0 || slots[n-1].ThrottledSeconds < atLimitThrottled {
-		slots = complete(slots, h.Now)
+		slots = completeSlots(slots, h.Now)
 	}
 	if neverThrottled(slots) {
 		return nil
 	}
-	var ongoing *shortage
-	for past, slots := range h.stretches(slots) {
+	var ongoing *cpuShortage
+	for past, slots := range h.slotRuns(slots) {
 		for i := range slots {
 			slot := &slots[i]
 			throttled := slot.ThrottledSeconds >= atLimitThrottled
 			switch {
 			case slot.CPUMillis > past.mostCPU && !throttled: // Usage is above the size, so there is no limit, or the value is wrong.
-			case slot.atLimit(past.cpuLimit) && f.isLeftToSurge(slot):
-			case past.settled && slot.atLimit(past.cpuLimit):
+			case slot.atLimit(past.cpuLimit) && f.isHandledByTemporaryCPU(slot):
+			case past.isPastStartTime && slot.atLimit(past.cpuLimit):
 				if ongoing == nil {
-					all = append(all, shortage{})
+					all = append(all, cpuShortage{})
 					ongoing = &all[len(all)-1]
 				}
 				ongoing.add(past, slot, h.lowestCPULimit(slot))
 			case ongoing != nil:
-				ongoing.passed, ongoing = past.cpuLimit == ongoing.limit && !slot.atLimit(past.cpuLimit), nil
+				ongoing.endedByItself, ongoing = past.cpuLimit == ongoing.limit && !slot.atLimit(past.cpuLimit), nil
 			}
 		}
 	}
@@ -221,12 +221,12 @@ func (f *facts) shortages() (all []shortage) {
 }
 
 // add extends the shortage by a slot in which the service was at the given limit.
-func (s *shortage) add(past *stretch, slot *Slot, limit int64) {
+func (s *cpuShortage) add(past *slotRun, slot *Slot, limit int64) {
 	if slot.Start != s.end {
-		s.run = 0
+		s.currentSlots = 0
 	}
-	s.run++
-	s.longest, s.end, s.limit = max(s.longest, s.run), slot.Start+slotSeconds, max(s.limit, limit)
+	s.currentSlots++
+	s.longestSlots, s.end, s.limit = max(s.longestSlots, s.currentSlots), slot.Start+slotSeconds, max(s.limit, limit)
 	s.throttled = s.throttled || slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting
 	s.inStart, s.afterRaise = past.starting, past.afterRaise
 }
@@ -248,7 +248,7 @@ func neverThrottled(slots []Slot) bool {
 //
 // A service that can get temporary CPU needs this floor too, because that CPU comes too late for a start or a short peak. For such a
 // service the floor only prevents a scale-down, and never raises the lasting limit.
-func cpuPeak(f *facts) []Floor {
+func cpuPeakFloor(f *facts) []Floor {
 	h := f.history
 	if !f.ruleSizes(size.CPU) || h.Limits.CPUMillis == 0 || f.keepsLimit(size.CPU) {
 		return nil
@@ -258,7 +258,7 @@ func cpuPeak(f *facts) []Floor {
 	if peak.limit > (peak.usage+1)/2 {
 		message = "its one-minute peaks are cut off by its CPU limit, which has to be at least " + Amount(size.CPU, peak.limit)
 	}
-	if lasting := f.lastingCPU.LimitMillis; f.isElastic && peak.limit > lasting {
+	if lasting := f.lastingCPU.LimitMillis; f.mayGetTemporaryCPU && peak.limit > lasting {
 		peak.limit, message = lasting, "its CPU limit is not lowered, as it has a recurring one-minute peak of "+Cores(peak.usage)
 	}
 	end := h.leavesWindow(Window, func(slot *Slot) bool { return slot.cpuPeak() >= peak.usage })
@@ -269,17 +269,17 @@ func cpuPeak(f *facts) []Floor {
 }
 
 // usagePeak is the highest CPU usage within a slot, and the limit that this usage calls for. start is the slot's start in Unix time.
-type peak struct{ start, usage, limit int64 }
+type usagePeak struct{ start, usage, limit int64 }
 
 // recurringPeak returns the peak that calls for the highest limit, among those that are likely to come again. The very highest peak may be
 // a one-off, so it is left out, unless it belongs to a start: the service will start again.
-func (f *facts) recurringPeak() peak {
+func (f *facts) recurringPeak() usagePeak {
 	slots := f.history.Since(f.history.Now.Add(-Window))
 	highest, recurring := f.highestPeak(slots)
 	if _, start := f.highestPeak(f.history.lastStartBeforeWindow()); start.limit > recurring.limit {
 		recurring = start
 	}
-	if f.isElastic && f.followsLoad(size.CPU) {
+	if f.mayGetTemporaryCPU && f.followsLoad(size.CPU) {
 		return recurring
 	}
 	distance := int64(peakDistance / time.Second)
@@ -300,7 +300,7 @@ func (h *History) lastStartBeforeWindow() []Slot {
 	}
 	const length = int64(StartSlots * SlotLength / time.Second)
 	last := h.OlderStart[len(h.OlderStart)-1].Start
-	later := slotsFrom(complete(h.Usage, h.Now.Add(-StartTime)), last+length)
+	later := slotsFrom(completeSlots(h.Usage, h.Now.Add(-StartTime)), last+length)
 	if slices.ContainsFunc(later, func(slot Slot) bool { return slot.Starting && slot.CPUReplicas > 0 }) {
 		return nil
 	}
@@ -313,16 +313,16 @@ func (h *History) lastStartBeforeWindow() []Slot {
 // A peak normally calls for a limit of half its height. But a peak that reached the limit of its time was cut off, and its true height may
 // be that of any earlier limit. Such a peak calls for up to half of the highest limit that the service has had. Otherwise the limit would
 // be halved every 8 days.
-func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts peak) {
+func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts usagePeak) {
 	h, isBoosted := f.history, f.history.Pods.Known && f.startupBoost() != StartupBoost{} && !f.mayHavePinnedCores()
 	var highestLimit int64
 	for _, change := range h.lastingChanges() {
 		highestLimit = max(highestLimit, change.Limits.CPUMillis)
 	}
-	for past, slots := range h.stretches(slots) {
+	for past, slots := range h.slotRuns(slots) {
 		cutFrom, cutLimit := atLimitFrom*float64(past.cpuLimit), min(past.cpuLimit, h.Limits.CPUMillis, highestLimit/2)
 		for i := range slots {
-			usage, isStart := slots[i].cpuPeak(), !past.settled || slots[i].Starting
+			usage, isStart := slots[i].cpuPeak(), !past.isPastStartTime || slots[i].Starting
 			if isStart && isBoosted {
 				continue
 			}
@@ -331,12 +331,12 @@ func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts peak) {
 				limit = max(limit, cutLimit)
 			}
 			if limit > ofAll.limit {
-				ofAll = peak{slots[i].Start, usage, limit}
+				ofAll = usagePeak{slots[i].Start, usage, limit}
 			}
 			// One start is enough for a floor, so a sample in the wrong unit must not pass for one.
 			isImpossible := past.cpuLimit > 0 && usage > maxGrowth*max(highestLimit, past.cpuLimit)
 			if isStart && !isImpossible && limit > ofStarts.limit {
-				ofStarts = peak{slots[i].Start, usage, limit}
+				ofStarts = usagePeak{slots[i].Start, usage, limit}
 			}
 		}
 	}

@@ -106,7 +106,7 @@ func (f *facts) allowsTemporaryCPU() bool {
 	case h.Pods.Known, h.hadTemporaryCPU(h.Now, h.Now):
 		return true
 	default: // A service outside Kubernetes opts in by sending signals of CPU shortage.
-		return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
+		return slices.ContainsFunc(h.Incidents, func(t Incident) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
 	}
 }
 
@@ -115,9 +115,9 @@ func (f *facts) allowsTemporaryCPU() bool {
 func (f *facts) findLastingCPU() {
 	h, p := f.history, f.policy
 	current := cpuOf(h.Current, h.Limits)
-	f.isElastic = f.allowsTemporaryCPU() && f.exactPin(size.CPU) == nil
-	f.lastingCPU, f.lastingRule = current, f.rule
-	if !f.isElastic || !h.hadTemporaryCPU(h.Now, h.Now) {
+	f.mayGetTemporaryCPU = f.allowsTemporaryCPU() && f.exactPin(size.CPU) == nil
+	f.lastingCPU, f.lastingRuleNeed = current, f.ruleNeed
+	if !f.mayGetTemporaryCPU || !h.hadTemporaryCPU(h.Now, h.Now) {
 		return
 	}
 	first, after := h.changesDuring(h.Now.Add(-Window), h.Now)
@@ -131,13 +131,13 @@ func (f *facts) findLastingCPU() {
 	// Ask the rule again, as if the service had only its lasting CPU. A rule keeps a current size that is just enough, but adds more
 	// headroom when it chooses a new one. Asked with the temporary size, it would choose anew, and the extra headroom would never be given
 	// back.
-	f.lastingRule = p.Rule.Need(f.lastingHistory())
+	f.lastingRuleNeed = p.Rule.Need(f.lastingHistory())
 	if grown := f.grownCPU().atMost(current); grown.exceeds(f.lastingCPU) {
 		f.lastingCPU = grown
-		f.lastingRule = p.Rule.Need(f.lastingHistory())
+		f.lastingRuleNeed = p.Rule.Need(f.lastingHistory())
 	}
-	if f.lastingRule.Size.CPUMillis == f.lastingCPU.RequestMillis {
-		f.rule = f.lastingRule
+	if f.lastingRuleNeed.Size.CPUMillis == f.lastingCPU.RequestMillis {
+		f.ruleNeed = f.lastingRuleNeed
 	}
 }
 
@@ -147,12 +147,12 @@ func (f *facts) findLastingCPU() {
 // keep living on temporary CPU, and its new pods would be scheduled with a request that is too small.
 func (f *facts) grownCPU() CPU {
 	const samples = 4 // A rule looks back for days, so it changes little within six hours.
-	lasting, asked := f.lastingCPU, f.lastingRule.Size.CPUMillis
+	lasting, asked := f.lastingCPU, f.lastingRuleNeed.Size.CPUMillis
 	if f.followsLoad(size.CPU) {
 		return lasting // A rule that follows the load asks only for temporary CPU.
 	}
 	for i := samples; i > 0 && asked > lasting.RequestMillis; i-- {
-		earlier := f.lastingHistory().until(f.history.Now.Add(-growthTime * time.Duration(i) / samples))
+		earlier := f.lastingHistory().asOf(f.history.Now.Add(-growthTime * time.Duration(i) / samples))
 		asked = min(asked, f.policy.Rule.Need(earlier).Size.CPUMillis)
 	}
 	if asked <= lasting.RequestMillis {
@@ -166,7 +166,7 @@ func (f *facts) grownCPU() CPU {
 }
 
 // asOf returns the history with only the usage before an earlier time, and with that time as Now. The current size stays as it is.
-func (h *History) until(end time.Time) *History {
+func (h *History) asOf(end time.Time) *History {
 	earlier := *h
 	earlier.Now, earlier.Usage = end, h.Usage[:len(h.Usage)-len(h.Since(end))]
 	return &earlier
@@ -206,7 +206,7 @@ func (f *facts) lastingSize() size.Size {
 
 // lastingCPUFloor stops a service that gives temporary CPU back at its lasting request. Going lower is an ordinary scale-down, which is
 // decided separately once the temporary CPU is gone.
-func beforeSurge(f *facts) []Floor {
+func lastingCPUFloor(f *facts) []Floor {
 	// A request that follows the load may go lower at once, but only if the policy enforces scale-downs of CPU. In any other mode, the
 	// lower request would be held back, and the return of the temporary limit with it.
 	mayLowerRequest := f.requestFollowsLoad() && cmp.Or(f.modesInForce().CPU, ModeEnforce) == ModeEnforce
@@ -219,19 +219,19 @@ func beforeSurge(f *facts) []Floor {
 // withoutForbiddenTemporaryCPU handles a service that still has temporary CPU although the mode for CPU is off or observe-only. It returns
 // facts and floors that ask for just the lasting CPU. The service then gives all temporary CPU back, even if its surge is not over, because
 // in these modes no later target could take it back. For any other service, the facts and floors are returned unchanged.
-func (f *facts) withoutLoan(floors []Floor) (*facts, []Floor) {
+func (f *facts) withoutForbiddenTemporaryCPU(floors []Floor) (*facts, []Floor) {
 	mode := f.modesInForce().CPU
 	if !f.hasTemporaryCPU() || (mode != ModeOff && mode != ModeObserveOnly) {
 		return f, floors
 	}
 	returning := *f
-	returning.rule.Size.CPUMillis = f.lastingCPU.RequestMillis
+	returning.ruleNeed.Size.CPUMillis = f.lastingCPU.RequestMillis
 	floors = slices.DeleteFunc(floors, func(floor Floor) bool { return floor.Resource == size.CPU && floor.Cause.Code != reason.LastingCPU })
 	return &returning, floors
 }
 
 // returnsTemporaryCPU reports whether the recommended change of CPU does no more than give temporary CPU back.
-func (d *draft) returnsLoan() bool {
+func (d *draft) returnsTemporaryCPU() bool {
 	return d.hasTemporaryCPU() && !d.raises(size.CPU) && d.Recommended.CPUMillis >= d.lastingCPU.RequestMillis
 }
 
@@ -251,10 +251,10 @@ func (d *draft) isTemporary(r size.Resource) bool {
 		return false
 	case d.isSurging():
 		return true
-	case d.planCause(r) == reason.TeamMinimum: // A team's minimum has no end, so new pods need that CPU too.
+	case d.overrideCause(r) == reason.TeamMinimum: // A team's minimum has no end, so new pods need that CPU too.
 		return false
 	default:
-		return d.isElastic && d.followsLoad(r)
+		return d.mayGetTemporaryCPU && d.followsLoad(r)
 	}
 }
 
@@ -281,7 +281,7 @@ func (d *draft) findTemporaryLimit() {
 // withoutSurge returns the facts and floors of the service as if it had its lasting CPU, and could get no temporary CPU.
 func (f *facts) withoutSurge(floors []Floor) (*facts, []Floor) {
 	lasting := *f
-	lasting.history, lasting.rule, lasting.isElastic = f.lastingHistory(), f.lastingRule, false
+	lasting.history, lasting.ruleNeed, lasting.mayGetTemporaryCPU = f.lastingHistory(), f.lastingRuleNeed, false
 	floors = slices.Clone(floors)
 	for i := range floors {
 		if floor := &floors[i]; floor.Temporary {
@@ -308,12 +308,12 @@ func (d *draft) noteLasting(without *Decision) {
 	if !isUrgentSurge && d.Lasting == (LastingCPU{cpuOf(d.Current, d.CurrentLimits), cpuOf(d.Recommended, d.RecommendedLimits), target}) {
 		d.Lasting, d.Adjustments[size.CPU].Temporary = LastingCPU{}, d.requestFollowsLoad() && d.changes(size.CPU)
 	}
-	d.keepInPlace()
+	d.forbidRestartForTemporaryCPU()
 }
 
 // forbidRestartForTemporaryCPU forbids restarts if the target changes nothing but temporary CPU. It sets Disruption, because some agents do
 // not read Adjustment.Temporary.
-func (d *Decision) keepInPlace() {
+func (d *Decision) forbidRestartForTemporaryCPU() {
 	changesNothingLasting := d.Lasting.Target == d.Lasting.Current && d.Target.MemoryBytes == d.Current.MemoryBytes
 	if d.Adjustment(size.CPU).Temporary && changesNothingLasting {
 		d.Disruption = DisruptionNone

@@ -27,10 +27,10 @@ const (
 )
 
 const (
-	peakHeadroom   = 1.25             // the factor by which a limit should exceed the highest usage
-	shortageFactor = 2                // the factor by which an amount of CPU is raised that was too little
-	probeTime      = 10 * time.Minute // how long a service that is throttled most of the time gets the owner's size
-	growthInterval = time.Hour        // how long a service has to be throttled for each raise beyond surgeCap
+	peakHeadroom        = 1.25             // the factor by which a limit should exceed the highest usage
+	shortageFactor      = 2                // the factor by which an amount of CPU is raised that was too little
+	ownersSizeTrialTime = 10 * time.Minute // how long a service that is throttled most of the time gets the owner's size
+	growthInterval      = time.Hour        // how long a service has to be throttled for each raise beyond surgeCap
 	// burstLifetime is how long a raise lasts for short bursts that were throttled at a low usage. If it were shorter, the limit would go
 	// up and down all day.
 	burstLifetime = day
@@ -40,21 +40,21 @@ func (p *Policy) surgeWindow() time.Duration { return cmp.Or(p.SurgeWindow, Defa
 
 // surgeFloors asks for temporary CPU for a service that is short of CPU. If a person has pinned the CPU, these floors raise nothing, but
 // they can still object to a scale-down.
-func surge(f *facts) (floors []Floor) {
+func surgeFloors(f *facts) (floors []Floor) {
 	if !f.allowsTemporaryCPU() {
 		return nil
 	}
 	h, window := f.history, f.policy.surgeWindow()
 	for _, signal := range f.cpuSignals(h.Now.Add(-signalRepeat - window)) {
-		extension := f.answerDelay(signal)
-		for _, floor := range f.floorsFor(signal) {
+		extension := f.floorExtension(signal)
+		for _, floor := range f.floorsForSignal(signal) {
 			floor.End = floor.End.Add(extension)
 			floors = append(floors, floor)
 		}
 	}
 	// Throttled slots (ten minutes of usage) count too. They show throttling at a low usage, for which sources send no signal, and they
 	// stand in for a signal that was lost.
-	for _, slot := range h.overlapping(burstLifetime) {
+	for _, slot := range h.slotsInLast(burstLifetime) {
 		if slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting {
 			floors = append(floors, f.floorsForSlot(&slot)...)
 		}
@@ -66,7 +66,7 @@ func surge(f *facts) (floors []Floor) {
 	for i := range floors {
 		f.makeTemporary(&floors[i])
 	}
-	return withoutCovered(floors)
+	return withoutRedundantFloors(floors)
 }
 
 // signalRepeat is the longest time between two signals of a shortage that goes on: the interval of the sources, plus slack for delays.
@@ -76,7 +76,7 @@ const signalRepeat = CPUSignalInterval + 3*time.Minute
 //
 // A policy's surge window may be shorter than the time between two signals. If the raise is not applied at once, as on a full node, the
 // floors would end before the next signal renews them. The target would then fall back although the service is still throttled.
-func (f *facts) answerDelay(signal Trouble) time.Duration {
+func (f *facts) floorExtension(signal Incident) time.Duration {
 	h, window := f.history, f.policy.surgeWindow()
 	if window >= signalRepeat {
 		return 0
@@ -92,7 +92,7 @@ func (f *facts) answerDelay(signal Trouble) time.Duration {
 		}
 		return 0
 	}
-	if signal.CPUMillis < atSignal.cpu().RequestMillis && signal.Kind != TroubleNearCPULimit {
+	if signal.CPUMillis < atSignal.cpu().RequestMillis && signal.Kind != IncidentNearCPULimit {
 		return 0 // The signal is about an earlier size, which had been raised already.
 	}
 	return signalRepeat - window
@@ -100,8 +100,8 @@ func (f *facts) answerDelay(signal Trouble) time.Duration {
 
 // cpuSignals returns the signals of CPU shortage after a time. A signal that names more CPU than the service can have had is probably in
 // the wrong unit, and is left out.
-func (f *facts) cpuSignals(after time.Time) (signals []Trouble) {
-	for _, t := range f.history.Trouble {
+func (f *facts) cpuSignals(after time.Time) (signals []Incident) {
+	for _, t := range f.history.Incidents {
 		if !t.Kind.IsCPU() || !t.Time.After(after) {
 			continue
 		}
@@ -114,25 +114,25 @@ func (f *facts) cpuSignals(after time.Time) (signals []Trouble) {
 
 // floorsForSignal returns the floors that a signal of CPU shortage asks for. A service that was throttled most of the time may lack far
 // more than one doubling gives, so a second, short floor lets it try the owner's size.
-func (f *facts) floorsFor(signal Trouble) []Floor {
+func (f *facts) floorsForSignal(signal Incident) []Floor {
 	amount, date, window := Amount(size.CPU, signal.CPUMillis), Date(signal.Time), f.policy.surgeWindow()
 	floor := Floor{Resource: size.CPU, Amount: shortageFactor * signal.CPUMillis, Limit: true, End: signal.Time.Add(window), Urgent: true}
 	floor.evidence = signal.CPUMillis
 	switch signal.Kind {
-	case TroubleNearCPULimit:
+	case IncidentNearCPULimit:
 		floor.Amount = times(peakHeadroom, signal.CPUMillis)
 		floor.Cause = Reason{reason.NearCPULimit, fmt.Sprintf("it used %s on %s, which was near its limit", amount, date)}
-	case TroubleStarved:
+	case IncidentStarved:
 		floor.Limit = false
 		floor.Cause = Reason{reason.CPUStarved, fmt.Sprintf("it mostly waited for CPU on a busy node, with a request of %s on %s", amount, date)}
 	default:
 		floor.Cause = Reason{reason.CPUAtLimit, fmt.Sprintf("it was throttled at its CPU limit of %s on %s", amount, date)}
 	}
-	if signal.Kind != TroubleSaturated {
+	if signal.Kind != IncidentSaturated {
 		return []Floor{floor}
 	}
 	trial := floor
-	trial.Amount, trial.End = f.ownersCPU().capacity(), signal.Time.Add(min(probeTime, window))
+	trial.Amount, trial.End = f.ownersCPU().capacity(), signal.Time.Add(min(ownersSizeTrialTime, window))
 	trial.Cause.Message += ", for most of the time; the size that its owner gave it shows how much it lacked"
 	return []Floor{floor, trial}
 }
@@ -143,7 +143,7 @@ func (f *facts) floorsForSlot(slot *Slot) []Floor {
 	start, limit := time.Unix(slot.Start, 0), f.history.lowestCPULimit(slot)
 	sample := CPUSample{Time: start, Size: CPU{limit, limit}, UsageMillis: slot.cpuPeak(), Throttled: float64(slot.ThrottledSeconds) / float64(slotSeconds)}
 	if signal, ok := sample.shortage(); ok {
-		floors := f.floorsFor(signal)
+		floors := f.floorsForSignal(signal)
 		for i := range floors {
 			floors[i].End = floors[i].End.Add(SlotLength)
 		}
@@ -158,7 +158,7 @@ func (f *facts) floorsForSlot(slot *Slot) []Floor {
 func (f *facts) makeTemporary(floor *Floor) {
 	floor.Temporary, floor.InPlace = true, true
 	floor.Amount = min(floor.Amount, f.surgeCap().amountFor(floor))
-	floor.notable = floor.Amount > f.lastingCPU.amountFor(floor)
+	floor.isAlwaysReported = floor.Amount > f.lastingCPU.amountFor(floor)
 }
 
 // surgeCap returns the most CPU that signals may ask for, which is about eight times the owner's size.
@@ -180,13 +180,13 @@ func (f *facts) surgeCap() CPU {
 func beyondSurgeCap(f *facts) []Floor {
 	h := f.history
 	limit := h.capacity(size.CPU)
-	if !f.isElastic || !f.limitHidesCPU() {
+	if !f.mayGetTemporaryCPU || !f.limitHidesCPU() {
 		return nil
 	}
 	if limit < f.surgeCap().LimitMillis {
 		return nil // Signals can still raise the limit.
 	}
-	slots := complete(h.Since(later(h.lastCPUChange(), h.Now.Truncate(SlotLength).Add(-growthInterval))), h.Now)
+	slots := completeSlots(h.Since(later(h.lastCPUChange(), h.Now.Truncate(SlotLength).Add(-growthInterval))), h.Now)
 	if len(slots) < int(growthInterval/SlotLength) || slices.ContainsFunc(slots, func(slot Slot) bool { return !slot.atLimit(limit) }) {
 		return nil
 	}
@@ -196,7 +196,7 @@ func beyondSurgeCap(f *facts) []Floor {
 
 // withoutRedundantFloors leaves out each floor for which another one is at least as high, is at least as urgent, and lasts at least as
 // long.
-func withoutCovered(floors []Floor) (left []Floor) {
+func withoutRedundantFloors(floors []Floor) (left []Floor) {
 	slices.SortStableFunc(floors, compareFloors)
 	for _, floor := range floors {
 		covers := func(higher Floor) bool {
@@ -214,7 +214,7 @@ func withoutCovered(floors []Floor) (left []Floor) {
 
 // noteShortage adds a remark to the decision if the service has stayed short of CPU. The remark says why it does not get more.
 func (d *draft) noteShortage() {
-	what := d.lastingShortage()
+	what := d.describeOngoingShortage()
 	if what == "" || d.policy.Modes.CPU == ModeOff {
 		return
 	}
@@ -240,21 +240,21 @@ func (d *draft) noteShortage() {
 
 // describeOngoingShortage says in which way the service has been short of CPU for the last ten minutes or so, without any change of its
 // CPU. It returns "" if there is no such shortage.
-func (f *facts) lastingShortage() string {
+func (f *facts) describeOngoingShortage() string {
 	h := f.history
 	since := later(h.lastCPUChange(), h.Now.Add(-CPUSignalInterval-signalRepeat))
-	signals := slices.DeleteFunc(f.cpuSignals(since), func(t Trouble) bool { return t.Kind == TroubleNearCPULimit })
+	signals := slices.DeleteFunc(f.cpuSignals(since), func(t Incident) bool { return t.Kind == IncidentNearCPULimit })
 	if len(signals) > 0 {
 		first, last := signals[0], signals[len(signals)-1]
 		switch {
 		case last.Time.Sub(first.Time) < CPUSignalInterval, h.Now.Sub(last.Time) > signalRepeat:
-		case last.Kind == TroubleStarved:
+		case last.Kind == IncidentStarved:
 			return "waiting for CPU on a busy node"
 		default:
 			return "throttled"
 		}
 	}
-	slots := complete(h.Since(later(h.lastCPUChange(), h.Now.Add(-3*SlotLength+time.Second))), h.Now)
+	slots := completeSlots(h.Since(later(h.lastCPUChange(), h.Now.Add(-3*SlotLength+time.Second))), h.Now)
 	if len(slots) == 2 && min(slots[0].ThrottledSeconds, slots[1].ThrottledSeconds) >= atLimitThrottled {
 		return "throttled"
 	}

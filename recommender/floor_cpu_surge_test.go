@@ -58,7 +58,7 @@ func (p *loadedPod) run(length time.Duration, demand int64) recommender.CPU {
 	for end := p.Now.Add(length); p.Now.Before(end); {
 		signal, ok := p.detector.Add(p.sample(demand))
 		if ok {
-			p.Trouble = append(p.Trouble, signal)
+			p.Incidents = append(p.Incidents, signal)
 		}
 		if ok || !p.Now.Before(p.due) {
 			p.evaluate()
@@ -178,7 +178,7 @@ func TestThrottlingAtLowUsageDoublesTheLimitForADay(t *testing.T) {
 	p.burst = 0
 	require.Equal(t, cpu(900, 3000), p.run(23*time.Hour, 800))
 	require.Equal(t, cpu(900, 1500), p.run(time.Hour, 800))
-	require.Empty(t, p.Trouble)
+	require.Empty(t, p.Incidents)
 }
 
 func TestWhatTheRuleHasAskedForAllDayIsLasting(t *testing.T) {
@@ -358,29 +358,29 @@ func TestAnyLoadLeavesTheLastingSizeAndStaysUnderTheCap(t *testing.T) {
 
 func TestDetectorTellsShortagesFromBursts(t *testing.T) {
 	type sample = recommender.CPUSample
-	const none = recommender.TroubleCrash
+	const none = recommender.IncidentCrash
 	// Most of these were measured on a real node.
 	for name, test := range map[string]struct {
 		sample sample
-		want   recommender.TroubleKind
+		want   recommender.IncidentKind
 	}{
 		"idle":                {sample{Size: cpu(150, 150), UsageMillis: 5, Throttled: 0.02, Stalled: 0.04}, none},
 		"bursty":              {sample{Size: cpu(100, 100), UsageMillis: 12, Throttled: 0.1, Stalled: 0.09}, none},
 		"throttled in bursts": {sample{Size: cpu(100, 1000), UsageMillis: 700, Throttled: 0.6, Stalled: 0.55}, none},
-		"near its limit":      {sample{Size: cpu(600, 600), UsageMillis: 560, Throttled: 0.12}, recommender.TroubleNearCPULimit},
-		"just keeping up":     {sample{Size: cpu(600, 600), UsageMillis: 500, Throttled: 0.4}, recommender.TroubleThrottled},
-		"saturated":           {sample{Size: cpu(300, 300), UsageMillis: 266, Throttled: 0.73, Stalled: 0.73}, recommender.TroubleSaturated},
+		"near its limit":      {sample{Size: cpu(600, 600), UsageMillis: 560, Throttled: 0.12}, recommender.IncidentNearCPULimit},
+		"just keeping up":     {sample{Size: cpu(600, 600), UsageMillis: 500, Throttled: 0.4}, recommender.IncidentThrottled},
+		"saturated":           {sample{Size: cpu(300, 300), UsageMillis: 266, Throttled: 0.73, Stalled: 0.73}, recommender.IncidentSaturated},
 		"alone":               {sample{Size: cpu(50, 0), UsageMillis: 220, Stalled: 0.06}, none},
-		"starved":             {sample{Size: cpu(50, 0), UsageMillis: 73, Stalled: 0.93}, recommender.TroubleStarved},
+		"starved":             {sample{Size: cpu(50, 0), UsageMillis: 73, Stalled: 0.93}, recommender.IncidentStarved},
 		"cured":               {sample{Size: cpu(400, 0), UsageMillis: 213, Stalled: 0.31}, none},
 	} {
 		var detector recommender.CPUDetector
-		var kinds []recommender.TroubleKind
+		var kinds []recommender.IncidentKind
 		for _, after := range []time.Duration{0, 9 * time.Minute, 10 * time.Minute} {
 			test.sample.Time = noon.Add(after)
 			signal, _ := detector.Add(test.sample)
 			kinds = append(kinds, signal.Kind)
 		}
-		require.Equal(t, []recommender.TroubleKind{test.want, none, test.want}, kinds, name)
+		require.Equal(t, []recommender.IncidentKind{test.want, none, test.want}, kinds, name)
 	}
 }

@@ -23,7 +23,7 @@ const (
 	// recentSlots is three hours. At most one of that many latest slots may lack the data of a replica.
 	recentSlots = 18
 	// A service that seems to use less than this share of its memory request is probably measured in KiB or MiB instead of bytes.
-	leastMemory = 0.001
+	leastMemoryShare = 0.001
 
 	// These say for how long a new service has to be measured before its CPU and its memory may be scaled down.
 	newServiceCPU    = 24 * time.Hour
@@ -47,7 +47,7 @@ func missingData(f *facts) (floors []Floor) {
 		if !f.ruleSizes(r) {
 			continue
 		}
-		if missing := f.history.missingFor(r); missing != "" {
+		if missing := f.history.describeMissingData(r); missing != "" {
 			floors = append(floors, f.hold(r, Reason{reason.MissingData, missing}, time.Time{}))
 		}
 	}
@@ -56,19 +56,19 @@ func missingData(f *facts) (floors []Floor) {
 
 // noteMissingSeries records in the history which series the source of the usage has said, within the last day, that it lacks. The history
 // may not show that yet, because the size and the labels can come from another source, which lacks nothing.
-func (h *History) noteGaps() {
-	lacks := func(kind TroubleKind) bool { return len(h.troubleOf(kind, h.Now.Add(-day), h.Now)) > 0 }
-	h.Pods.CacheMayBeShared = h.Pods.CacheMayBeShared || lacks(TroubleSharedUnknown)
-	if lacks(TroubleThrottlingUnknown) && !h.Pods.PinnedCores && !h.unlimited(size.CPU) {
+func (h *History) noteMissingSeries() {
+	lacks := func(kind IncidentKind) bool { return len(h.incidentsOf(kind, h.Now.Add(-day), h.Now)) > 0 }
+	h.Pods.CacheMayBeShared = h.Pods.CacheMayBeShared || lacks(IncidentSharedUnknown)
+	if lacks(IncidentThrottlingUnknown) && !h.Pods.PinnedCores && !h.unlimited(size.CPU) {
 		h.MissingSeries[size.CPU] = cmp.Or(h.MissingSeries[size.CPU], "container_cpu_cfs_throttled_periods_total")
 	}
 }
 
 // describeMissingData says which missing data forbid scaling a resource down, and until when. It returns "" if none do. Replicas depend on
 // both CPU and memory.
-func (h *History) missingFor(r size.Resource) string {
+func (h *History) describeMissingData(r size.Resource) string {
 	if r == size.Replicas {
-		return cmp.Or(h.missingFor(size.CPU), h.missingFor(size.Memory))
+		return cmp.Or(h.describeMissingData(size.CPU), h.describeMissingData(size.Memory))
 	}
 	if table := h.MissingTables[r]; table != "" {
 		return fmt.Sprintf("the ClickHouse table %s cannot be used; it waits until that is repaired, as tidemark status describes", table)
@@ -76,18 +76,18 @@ func (h *History) missingFor(r size.Resource) string {
 	if series := h.MissingSeries[r]; series != "" {
 		return fmt.Sprintf("its source lacks the data of %.200q; it waits until that arrives", series)
 	}
-	if missing := h.missing(r); missing != "" {
+	if missing := h.describeMissingUsage(r); missing != "" {
 		return missing + untilMeasured
 	}
 	return ""
 }
 
 // describeMissingUsage says which part of the usage of CPU or memory is unknown. It returns "" if enough is known for a scale-down.
-func (h *History) missing(r size.Resource) string {
-	slots := complete(h.Since(h.Now.Add(-Window)), h.Now)
+func (h *History) describeMissingUsage(r size.Resource) string {
+	slots := completeSlots(h.Since(h.Now.Add(-Window)), h.Now)
 	if len(slots) == 0 {
 		hasOlderPeak := r == size.Memory && h.memoryPeakInWindow > 0
-		if hasOlderPeak && h.Asleep && h.sleepBefore(h.Now).Before(h.Now.Add(-Window)) {
+		if hasOlderPeak && h.Asleep && h.lastSleepBefore(h.Now).Before(h.Now.Add(-Window)) {
 			return "" // The service has slept for all 8 days, and a longer memory window still has its last run.
 		}
 		return "no usage data in the last 8 days"
@@ -106,7 +106,7 @@ func (h *History) missing(r size.Resource) string {
 		return fmt.Sprintf("only %.0f %% of its %s usage in the last %s is known", 100*c.seen/c.expected, r, h.DescribeWindow(Window))
 	case h.isPlaceholder(): // Pods that only reserve capacity really use nearly no memory.
 		return ""
-	case r == size.Memory && float64(h.memoryPeakInWindow) < leastMemory*float64(h.Current.MemoryBytes):
+	case r == size.Memory && float64(h.memoryPeakInWindow) < leastMemoryShare*float64(h.Current.MemoryBytes):
 		return notInBytes
 	default:
 		return ""
@@ -126,12 +126,12 @@ type coverage struct {
 func (h *History) coverage(r size.Resource, known []Slot) (c coverage) {
 	recent := h.Now.Unix() - (recentSlots+1)*slotSeconds
 	for _, slots := range [][]Slot{known, gaps(known, h.Now)} {
-		for past, slots := range h.stretches(slots) {
-			if !past.settled {
+		for past, slots := range h.slotRuns(slots) {
+			if !past.isPastStartTime {
 				continue
 			}
 			if past.fewestReplicas == 0 && (h.Current.Replicas > 0 || h.Asleep) { // Without pods, no data are expected.
-				c.addWhatIsSeen(r, slots)
+				c.addMeasuredSlots(r, slots)
 				continue
 			}
 			c.expected += float64(len(slots))
@@ -159,7 +159,7 @@ func (h *History) coverage(r size.Resource, known []Slot) (c coverage) {
 
 // addMeasuredSlots counts the slots that have usage, and ignores the others. It is for slots in which the service had no replicas for some
 // of the time. They cannot all be ignored, because a short job may never run through a whole slot.
-func (c *coverage) addWhatIsSeen(r size.Resource, slots []Slot) {
+func (c *coverage) addMeasuredSlots(r size.Resource, slots []Slot) {
 	for i := range slots {
 		if slots[i].replicas(r) > 0 {
 			c.expected++
@@ -191,7 +191,7 @@ func gaps(slots []Slot, now time.Time) []Slot {
 // than 8 days of memory usage does so to catch rare peaks, so the history then has to cover nearly all of that time.
 func newService(f *facts) (floors []Floor) {
 	h := f.history
-	wait, recreated := [2]time.Duration{newServiceCPU, newServiceMemory}, h.recreated()
+	wait, recreated := [2]time.Duration{newServiceCPU, newServiceMemory}, h.recreatedAt()
 	if h.limitProtects { // Only the request would fall. The limit stays, and covers the peaks that have not been seen yet.
 		wait[size.Memory] = h.requestWindow()
 	} else if window := h.evidenceWindow(size.Memory); window > Window {
@@ -207,7 +207,7 @@ func newService(f *facts) (floors []Floor) {
 				Date(f.earliestScaleDown(r, untilRecreated))
 			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, message}, untilRecreated))
 		case h.Now.Before(until):
-			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, f.tooNew(r, until)}, until))
+			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, f.describeTooNew(r, until)}, until))
 		}
 	}
 	return floors
@@ -217,7 +217,7 @@ func newService(f *facts) (floors []Floor) {
 // window. If it runs at least once in each window, it counts as known since the end of its previous run.
 func (h *History) knownSince(window time.Duration) time.Time {
 	first := h.firstUsage(h.Now.Add(-window))
-	if slept := h.sleepBefore(first); first.Sub(slept) <= window {
+	if slept := h.lastSleepBefore(first); first.Sub(slept) <= window {
 		return slept
 	}
 	return first
@@ -233,8 +233,8 @@ func (h *History) firstUsage(since time.Time) time.Time {
 	return time.Time{}
 }
 
-// sleepBefore returns when the service last lost all its replicas before the given time, or the zero time.
-func (h *History) sleepBefore(before time.Time) (slept time.Time) {
+// lastSleepBefore returns when the service last lost all its replicas before the given time, or the zero time.
+func (h *History) lastSleepBefore(before time.Time) (slept time.Time) {
 	for i := 1; i < len(h.Changes) && h.Changes[i].Time.Before(before); i++ {
 		if h.Changes[i].Size.Replicas == 0 && h.Changes[i-1].Size.Replicas > 0 {
 			slept = h.Changes[i].Time
@@ -244,7 +244,7 @@ func (h *History) sleepBefore(before time.Time) (slept time.Time) {
 }
 
 // keepAsleep asks for no replicas for a service that has none. Whoever scaled it to zero is also the one to scale it up again.
-func asleep(d *draft) {
+func keepAsleep(d *draft) {
 	if d.history.Asleep {
 		if d.Need.Replicas != 0 {
 			d.setNeed(size.Replicas, 0, "it is asleep, so it gets no replicas")
@@ -253,7 +253,7 @@ func asleep(d *draft) {
 	}
 }
 
-func (f *facts) tooNew(r size.Resource, until time.Time) string {
+func (f *facts) describeTooNew(r size.Resource, until time.Time) string {
 	return "the service is new and has too little history; it waits until " + Date(f.earliestScaleDown(r, until))
 }
 
@@ -264,11 +264,11 @@ func unknownUsage(d *draft, r size.Resource) Reason {
 	if r == size.Memory || d.raises(r) || d.Recommended.Get(r) >= d.Need.Get(r) {
 		return Reason{}
 	}
-	if missing := d.history.missingFor(r); missing != "" {
+	if missing := d.history.describeMissingData(r); missing != "" {
 		return Reason{reason.MissingData, fmt.Sprintf("no scale-down of %s to the policy's maximum: %s", r, missing)}
 	}
 	if until := d.history.knownSince(Window).Add(newServiceCPU); r == size.CPU && d.history.Now.Before(until) {
-		return Reason{reason.NewService, "no scale-down of CPU to the policy's maximum: " + d.tooNew(r, until)}
+		return Reason{reason.NewService, "no scale-down of CPU to the policy's maximum: " + d.describeTooNew(r, until)}
 	}
 	return Reason{}
 }
@@ -276,20 +276,20 @@ func unknownUsage(d *draft, r size.Resource) Reason {
 // implausibleUsage is a guardrail that holds a change back if a service seems to need at least 16 cores and ten times its CPU, or at least
 // 64 GiB and a hundred times its memory. Its usage is then probably reported in another unit, such as millicores instead of cores. Without
 // this guardrail, such a mistake would raise all services to their maximum.
-func unlikelyUse(d *draft, r size.Resource) Reason {
+func implausibleUsage(d *draft, r size.Resource) Reason {
 	capacity, need := d.history.capacity(r), d.Need.Get(r)
 	if r == size.Memory && d.raises(r) { // A cap may have lowered the need to a plausible one, so look at the usage too.
-		need = max(need, d.rule.Size.MemoryBytes, d.history.MemoryPeak(d.history.Now.Add(-d.history.requestWindow())))
+		need = max(need, d.ruleNeed.Size.MemoryBytes, d.history.MemoryPeak(d.history.Now.Add(-d.history.requestWindow())))
 	}
 	if r == size.CPU { // Floors of CPU derive from the size. Only the rule's amount derives from the usage.
-		need = d.rule.Size.CPUMillis
+		need = d.ruleNeed.Size.CPUMillis
 	}
 	isTooMuchCPU := r == size.CPU && need >= max(16_000, 10*capacity)
 	isTooMuchMemory := r == size.Memory && need >= max(64<<30, 100*capacity)
 	if !isTooMuchCPU && !isTooMuchMemory {
 		return Reason{}
 	}
-	if capacity == 0 || d.rule.Advised {
+	if capacity == 0 || d.ruleNeed.Advised {
 		return Reason{} // There is no size to compare with, or the amount was asked for and does not come from usage.
 	}
 	return Reason{reason.UnlikelyUse, fmt.Sprintf("it has %s and seems to need %s; samples must be in cores and bytes. "+

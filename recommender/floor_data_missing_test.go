@@ -93,7 +93,7 @@ func TestServiceIsNewUntilEnoughOfItsRunningWasSeen(t *testing.T) {
 func TestOneCrashHoldsMemoryOnlyIfItMayHaveBeenAKill(t *testing.T) {
 	for _, mayBeKill := range []bool{false, true} {
 		h := steady(has(2, 4, 1), 400, gib)
-		h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleCrash, Time: noon.Add(-2 * day), MayBeKill: mayBeKill}}
+		h.Incidents = []recommender.Incident{{Kind: recommender.IncidentCrash, Time: noon.Add(-2 * day), MayBeKill: mayBeKill}}
 		require.Equal(t, mayBeKill, recommender.Decide(shipped(t, "balanced"), h).Target.MemoryBytes == 4*gib)
 	}
 }

@@ -38,7 +38,7 @@ func barelySeen(f *facts) (floors []Floor) {
 		if !f.ruleSizes(r) {
 			continue
 		}
-		if little := h.tooLittleSeen(r); little != "" {
+		if little := h.describeTooFewRuns(r); little != "" {
 			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, little + untilSeen}, time.Time{}))
 		}
 	}
@@ -46,7 +46,7 @@ func barelySeen(f *facts) (floors []Floor) {
 }
 
 // describeTooFewRuns says for how short a time the usage of a resource was measured. It returns "" if that time is long enough.
-func (h *History) tooLittleSeen(r size.Resource) string {
+func (h *History) describeTooFewRuns(r size.Resource) string {
 	if h.Pods.BriefRuns {
 		return "its runs are so short that each has at most three samples"
 	}
@@ -141,7 +141,7 @@ const (
 
 // recreatedAt returns when the service's workload was last created again after a deletion, or the zero time. In the history, a deletion is
 // a change to the zero size. A workload that is only scaled to zero keeps its CPU and memory.
-func (h *History) recreated() time.Time {
+func (h *History) recreatedAt() time.Time {
 	for i := len(h.Changes) - 1; i > 0 && h.Changes[i].Time.After(h.Pods.Recreated); i-- {
 		if h.Changes[i-1].Size == (size.Size{}) {
 			return h.Changes[i].Time
@@ -153,15 +153,15 @@ func (h *History) recreated() time.Time {
 // differsFromPredecessor reports whether the service has usage from before its workload was created, and the new workload has not yet shown
 // a similar usage. The earlier usage may then be that of another program.
 func (h *History) differsFromPredecessor(created time.Time) bool {
-	before, after := complete(h.Usage, created), complete(h.Since(created), h.Now)
+	before, after := completeSlots(h.Usage, created), completeSlots(h.Since(created), h.Now)
 	if len(before) == 0 {
 		return false
 	}
-	return !agrees(before, after, size.CPU) || !agrees(before, after, size.Memory)
+	return !hasSimilarUsage(before, after, size.CPU) || !hasSimilarUsage(before, after, size.Memory)
 }
 
 // hasSimilarUsage reports whether the median usage of a resource in the later slots is within the usual range of the earlier slots.
-func agrees(before, after []Slot, r size.Resource) bool {
+func hasSimilarUsage(before, after []Slot, r size.Resource) bool {
 	earlier, own := usageIn(before, r), usageIn(after, r)
 	if len(earlier) == 0 {
 		return true

@@ -15,8 +15,8 @@ import (
 
 // Incident is something that happened to a replica and that may come from too little memory or CPU, such as a crash, an eviction or
 // throttling. OOM kills are not incidents: they are a [Signal].
-type Trouble struct {
-	Kind    TroubleKind
+type Incident struct {
+	Kind    IncidentKind
 	Time    time.Time
 	Replica string // the replica's name, which is used only for crashes
 
@@ -34,48 +34,48 @@ type Trouble struct {
 }
 
 // IncidentKind says what happened.
-type TroubleKind int
+type IncidentKind int
 
 // The incidents that may come from too little memory.
 const (
-	TroubleCrash     TroubleKind = iota // the container failed, for any reason but an OOM kill
-	TroubleEviction                     // the kubelet evicted the pod to free memory
-	TroubleThrashing                    // the page cache was too small for the data in use
+	IncidentCrash     IncidentKind = iota // the container failed, for any reason but an OOM kill
+	IncidentEviction                      // the kubelet evicted the pod to free memory
+	IncidentThrashing                     // the page cache was too small for the data in use
 )
 
 // The shortages of CPU, the gravest last.
 const (
-	TroubleNearCPULimit = TroubleThrashing + 1 + iota // the replica used CPUMillis, which is more than 90 % of its limit
-	TroubleStarved                                    // it mostly waited for CPU on a busy node, above its request of CPUMillis
-	TroubleThrottled                                  // it was busy, and throttled for a quarter of the time at a limit of CPUMillis
-	TroubleSaturated                                  // the same, for more than half of the time
+	IncidentNearCPULimit = IncidentThrashing + 1 + iota // the replica used CPUMillis, which is more than 90 % of its limit
+	IncidentStarved                                     // it mostly waited for CPU on a busy node, above its request of CPUMillis
+	IncidentThrottled                                   // it was busy, and throttled for a quarter of the time at a limit of CPUMillis
+	IncidentSaturated                                   // the same, for more than half of the time
 )
 
 // The incidents that no other size would prevent. The last two only say what the source of the usage data could not measure.
 const (
-	TroubleDirectReads       = TroubleSaturated + 1 + iota // the replica lost much time to reads that bypass the page cache
-	TroubleSharedUnknown                                   // the source could not tell shared memory from the page cache
-	TroubleThrottlingUnknown                               // the source could not see throttling
+	IncidentDirectReads       = IncidentSaturated + 1 + iota // the replica lost much time to reads that bypass the page cache
+	IncidentSharedUnknown                                    // the source could not tell shared memory from the page cache
+	IncidentThrottlingUnknown                                // the source could not see throttling
 )
 
 // IsCPU reports whether the kind is a shortage of CPU.
-func (k TroubleKind) IsCPU() bool { return k >= TroubleNearCPULimit && k <= TroubleSaturated }
+func (k IncidentKind) IsCPU() bool { return k >= IncidentNearCPULimit && k <= IncidentSaturated }
 
-func (t Trouble) signal() Signal { return Signal{Time: t.Time, MemoryBytes: t.MemoryBytes} }
+func (t Incident) signal() Signal { return Signal{Time: t.Time, MemoryBytes: t.MemoryBytes} }
 
 // recentIncidents returns the incidents of a kind within the memory window.
-func (h *History) recentTrouble(kind TroubleKind) []Trouble {
-	return h.troubleOf(kind, h.Now.Add(-h.traits.MemoryWindow), h.Now)
+func (h *History) recentIncidents(kind IncidentKind) []Incident {
+	return h.incidentsOf(kind, h.Now.Add(-h.traits.MemoryWindow), h.Now)
 }
 
 // evictionFloor raises the memory request to the usage that the kubelet saw when it evicted a replica. Scrapes often miss that peak, and
 // the kubelet first evicts the pods that use more than they request.
-func evicted(f *facts) []Floor {
+func evictionFloor(f *facts) []Floor {
 	h := f.history
-	var worst Trouble
+	var worst Incident
 	var most int64
-	for _, eviction := range h.recentTrouble(TroubleEviction) {
-		need := h.evictedAt(eviction)
+	for _, eviction := range h.recentIncidents(IncidentEviction) {
+		need := h.usageAtEviction(eviction)
 		if limit := h.Limits.MemoryBytes; limit > 0 && need > limit {
 			// A request that reaches the limit would push the limit up. The request would then follow the new limit, and so on.
 			need = f.largestRequest(limit)
@@ -95,7 +95,7 @@ func evicted(f *facts) []Floor {
 
 // usageAtEviction returns the memory usage that an eviction reports, but at most the limit and eight times the request of that time.
 // Otherwise one wrong sample could ask for a whole node, or raise the request to each new limit in turn.
-func (h *History) evictedAt(eviction Trouble) int64 {
+func (h *History) usageAtEviction(eviction Incident) int64 {
 	sizeThen := h.changeAt(eviction.Time)
 	return min(eviction.MemoryBytes, cmp.Or(maxGrowth*sizeThen.Size.MemoryBytes, uncapped), cmp.Or(sizeThen.Limits.MemoryBytes, uncapped))
 }
@@ -103,25 +103,25 @@ func (h *History) evictedAt(eviction Trouble) int64 {
 // holdAfterIncidents forbids a scale-down of memory while repeated crashes, a restart of unknown cause, an eviction or thrashing are within
 // the memory window. Usage cannot be trusted then. For example, a runtime whose heap is full exits far below the container's limit, so its
 // usage suggests that it has too much memory.
-func pastTrouble(f *facts) (floors []Floor) {
+func holdAfterIncidents(f *facts) (floors []Floor) {
 	h := f.history
-	hold := func(code, what string, all []Trouble) {
+	hold := func(code, what string, all []Incident) {
 		if len(all) > 0 {
 			last := all[len(all)-1].Time
 			end := last.Add(h.traits.MemoryWindow)
 			floor := f.hold(size.Memory, Reason{code, fmt.Sprintf("%s, last on %s; memory is not scaled down before %s", what, Date(last), Date(end))}, end)
-			floor.notable = true
+			floor.isAlwaysReported = true
 			floors = append(floors, floor)
 		}
 	}
-	crashes := h.recentTrouble(TroubleCrash)
-	if !repeatedAt(crashes).IsZero() {
+	crashes := h.recentIncidents(IncidentCrash)
+	if !firstRepeatedCrash(crashes).IsZero() {
 		hold(reason.RepeatedCrashes, fmt.Sprintf("it crashed at least %d times", len(crashes)), crashes)
 	} else {
 		hold(reason.MissingData, "a replica restarted for an unknown cause, which may have been an OOM kill",
-			slices.DeleteFunc(crashes, func(crash Trouble) bool { return !crash.MayBeKill }))
+			slices.DeleteFunc(crashes, func(crash Incident) bool { return !crash.MayBeKill }))
 	}
-	hold(reason.Evicted, "a node that ran out of memory evicted a replica", h.recentTrouble(TroubleEviction))
+	hold(reason.Evicted, "a node that ran out of memory evicted a replica", h.recentIncidents(IncidentEviction))
 	hold(reason.Thrashed, "it thrashed", h.provenThrashing(h.traits.MemoryWindow))
 	return floors
 }
@@ -130,7 +130,7 @@ func pastTrouble(f *facts) (floors []Floor) {
 //
 // The second crash of the same replica is a repeat. One crash of each replica at about the same time is not, because a rollout or the
 // outage of a dependency causes that. But each run of a job is a new replica, so three crashes over more than an hour count too.
-func repeatedAt(crashes []Trouble) time.Time {
+func firstRepeatedCrash(crashes []Incident) time.Time {
 	seen := map[string]bool{}
 	for i, crash := range crashes {
 		goesOn := i >= 2 && crash.Time.Sub(crashes[0].Time) > time.Hour
@@ -143,10 +143,10 @@ func repeatedAt(crashes []Trouble) time.Time {
 }
 
 // reportCrashes adds a remark to the decision if a replica keeps crashing at the memory size that it still has, whatever the cause.
-func crashing(d *draft) {
+func reportCrashes(d *draft) {
 	h := d.history
 	counts := map[string]int{}
-	for _, crash := range h.troubleOf(TroubleCrash, h.Now.Add(-crashLoopWindow), h.Now) {
+	for _, crash := range h.incidentsOf(IncidentCrash, h.Now.Add(-crashLoopWindow), h.Now) {
 		counts[crash.Replica]++
 		isOngoing := h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange())
 		if counts[crash.Replica] >= crashLoopKills && isOngoing {

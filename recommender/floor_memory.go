@@ -32,7 +32,7 @@ func memoryUsed(f *facts) []Floor {
 	// and the service is not known to fill whatever it gets.
 	switch {
 	case used <= current:
-	case h.limitProtects && !h.unlimited(size.Memory), h.fills(fullMemory):
+	case h.limitProtects && !h.unlimited(size.Memory), h.fillsWhatItGets(fullMemory):
 		floor.cap = h.capacity(size.Memory)
 	default:
 		floor.cap = f.usageCap()
@@ -44,7 +44,7 @@ func memoryUsed(f *facts) []Floor {
 // would otherwise raise it again and again.
 func capMemory(d *draft) {
 	need := d.Need.MemoryBytes
-	if need <= d.Current.MemoryBytes || d.rule.Advised {
+	if need <= d.Current.MemoryBytes || d.ruleNeed.Advised {
 		return
 	}
 	most, why := need, ""
@@ -52,12 +52,12 @@ func capMemory(d *draft) {
 		most, why = d.enoughMemory(need)
 	}
 	if capacity := d.usageCap(); capacity != uncapped && d.largestRequest(capacity) < most {
-		most, why = d.largestRequest(capacity), atCap
+		most, why = d.largestRequest(capacity), usageCapMessage
 	}
 	// Usage is rising towards the limit right now, so memory that was free at the last peak does not show that the service has enough.
 	if d.isNearLimit() {
-		if request := d.largestRequest(d.budget().capWithoutKill()); request > most {
-			most, why = request, atCap
+		if request := d.largestRequest(d.memoryBudget().capWithoutKill()); request > most {
+			most, why = request, usageCapMessage
 		}
 	}
 	if d.isPendingRescueEnough() && d.history.PendingRescueBytes < most {
@@ -83,7 +83,7 @@ func (f *facts) isPendingRescueEnough() bool {
 	return h.memoryPeakInWindow <= times(fullMemory, h.PendingRescueBytes)
 }
 
-const atCap = "a cache or a leak fills whatever it gets, so raises for usage stop at"
+const usageCapMessage = "a cache or a leak fills whatever it gets, so raises for usage stop at"
 
 // usageCap returns the capacity at which raises for usage stop. A container without a limit has no cap: a larger request does not let it
 // use more, and a request below its usage would only mislead the scheduler.
@@ -91,10 +91,10 @@ func (f *facts) usageCap() int64 {
 	switch h := f.history; {
 	case h.Limits.MemoryBytes == 0:
 		return uncapped
-	case !f.rule.Advised && !f.isOutOfMemory() && h.filledLastRaise():
-		return max(f.budget().capWithoutKill(), h.Limits.MemoryBytes)
+	case !f.ruleNeed.Advised && !f.isOutOfMemory() && h.filledLastRaise():
+		return max(f.memoryBudget().capWithoutKill(), h.Limits.MemoryBytes)
 	default:
-		return max(f.budget().cap(), f.budget().lowered.from) // The usage may be from before a scale-down.
+		return max(f.memoryBudget().cap(), f.memoryBudget().scaleDown.from) // The usage may be from before a scale-down.
 	}
 }
 
@@ -127,7 +127,7 @@ func (h *History) MemoryPeak(since time.Time) int64 {
 func (h *History) memoryPeak(groups ...[]Slot) int64 {
 	var peak, highest, second int64
 	for _, slots := range groups {
-		for past, slots := range h.stretches(slots) {
+		for past, slots := range h.slotRuns(slots) {
 			plausible := past.mostMemory
 			if past.killed {
 				plausible *= 2

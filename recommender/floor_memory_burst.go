@@ -23,7 +23,7 @@ func (h *History) LimitProtects() bool { return h.limitProtects }
 
 // decideLimitProtection decides whether the limit protects the service. If the rule explicitly asks for that (Traits.Burstable) and it is
 // not possible, the reason is recorded for the owner.
-func (f *facts) checkBursts() {
+func (f *facts) decideLimitProtection() {
 	h := f.history
 	isAskedFor := h.traits.Burstable || (h.traits.RequestWindow < h.traits.MemoryWindow && f.mayFollowUsage())
 	if h.traits.RequestWindow == 0 || h.Current.MemoryBytes == 0 || !isAskedFor {
@@ -88,7 +88,7 @@ func (f *facts) whyLimitCannotProtect() string {
 // is not worth a restart.
 func (d *draft) onlyFollowsUsage() bool {
 	keepsCPU := d.Adjustment(size.CPU) == Adjustment{} || d.Adjustment(size.CPU).Temporary
-	return d.history.limitProtects && keepsCPU && d.Target.MemoryBytes != d.Current.MemoryBytes && !d.isPlanned(size.Memory)
+	return d.history.limitProtects && keepsCPU && d.Target.MemoryBytes != d.Current.MemoryBytes && !d.followsOverride(size.Memory)
 }
 
 // noteManifestMemory sets the memory request that is recommended for manifests, such as those in Git. Nothing corrects a manifest for
@@ -100,7 +100,7 @@ func (d *draft) noteManifestMemory() {
 	if !h.limitProtects {
 		return
 	}
-	request := min(d.policyForLimits.roundUp(size.Memory, d.rule.WindowMemoryBytes), d.policy.bounds().high.MemoryBytes)
+	request := min(d.policyForLimits.roundUp(size.Memory, d.ruleNeed.WindowMemoryBytes), d.policy.bounds().high.MemoryBytes)
 	if owners := h.ownersMemoryRequest(); h.memoryPeakInWindow <= times(fullMemory, owners) {
 		request = min(request, owners)
 	}
@@ -117,16 +117,16 @@ func limitAbovePeak(f *facts) []Floor {
 		return nil
 	}
 	floor := Floor{
-		Resource: size.Memory, Amount: WithHeadroom(peak, h.traits.LimitHeadroom), Limit: true, cap: max(limit, f.budget().capWithoutKill()),
+		Resource: size.Memory, Amount: WithHeadroom(peak, h.traits.LimitHeadroom), Limit: true, cap: max(limit, f.memoryBudget().capWithoutKill()),
 		Cause: Reason{reason.LimitAbovePeak, fmt.Sprintf("it used %s of its limit of %s in the last %s",
 			GiB(peak), Amount(size.Memory, limit), h.DescribeWindow(h.traits.MemoryWindow))},
 		End: h.leavesWindow(h.traits.MemoryWindow, func(slot *Slot) bool { return slot.MemoryBytes >= peak }),
 	}
-	switch sinceRaise, fills := h.Now.Sub(h.lastCapacityChange()), h.fills(fullShare); {
-	case sinceRaise >= fillTime && !fills && h.hasNeared(peak):
-		floor.cap = f.budget().cap()
+	switch sinceRaise, fills := h.Now.Sub(h.lastCapacityChange()), h.fillsWhatItGets(fullShare); {
+	case sinceRaise >= fillTime && !fills && h.cameNearPeakDaily(peak):
+		floor.cap = f.memoryBudget().cap()
 	case f.isOutOfMemory() || f.isNearLimit(): // A signal raises the limit anyway, so this floor joins in and spares a second change.
-	case sinceRaise < lastingTime: // It is too early to tell whether the service fills the last raise.
+	case sinceRaise < fullCacheTime: // It is too early to tell whether the service fills the last raise.
 		return nil
 	case fills:
 		floor.Amount = limit
@@ -137,7 +137,7 @@ func limitAbovePeak(f *facts) []Floor {
 
 // cameNearPeakDaily reports whether memory usage reached three quarters of a peak on each of the last three days. That is the only way to
 // tell a service that really grows from a weekly job that fills whatever it gets.
-func (h *History) hasNeared(peak int64) bool {
+func (h *History) cameNearPeakDaily(peak int64) bool {
 	for ago := time.Duration(0); ago < fillTime; ago += day {
 		slots := h.Since(h.Now.Add(-ago - day))
 		if h.memoryPeak(slots[:len(slots)-len(h.Since(h.Now.Add(-ago)))]) < peak*3/4 {

@@ -119,7 +119,7 @@ func TestBurstableRevertsARequestThatWasEvicted(t *testing.T) {
 	s := bursting(t)
 	s.burst(t, day+time.Hour, resident(gib))
 	require.Less(t, s.history.Current.MemoryBytes, 2*gib)
-	s.history.Trouble = []recommender.Trouble{{Kind: recommender.TroubleEviction, Time: s.history.Now, MemoryBytes: 3 * gib / 2}}
+	s.history.Incidents = []recommender.Incident{{Kind: recommender.IncidentEviction, Time: s.history.Now, MemoryBytes: 3 * gib / 2}}
 	s.burst(t, 2*day, resident(gib))
 	require.Equal(t, 2*gib, s.history.Current.MemoryBytes)
 }

@@ -52,7 +52,7 @@ func (f *facts) knowsCache() bool {
 // pageCache keeps memory above the peak of resident memory plus page cache. If the policy allows probes and one is due, the floor is one
 // step below the current size instead.
 func pageCache(f *facts) []Floor {
-	floor, cache := f.wholeCache()
+	floor, cache := f.wholeCacheFloor()
 	if floor.Amount == 0 || f.policy.PageCache != PageCacheProbe {
 		return []Floor{floor}
 	}
@@ -65,7 +65,7 @@ func pageCache(f *facts) []Floor {
 	case f.history.Now.Before(next):
 		floor.Cause.Message += "; there is no probe before " + Date(next)
 		floor.End = next
-	case f.probeNeedsRestart() && f.restartRemedy() != "":
+	case f.probeNeedsRestart() && f.missingRestartPermission() != "":
 		return []Floor{f.holdForRestart("the kubelet lowers no limit into a page cache")}
 	default:
 		floor.Amount, floor.End = probed, time.Time{}
@@ -76,7 +76,7 @@ func pageCache(f *facts) []Floor {
 
 // wholeCacheFloor returns the floor that keeps all of the page cache, and the size of the cache. The floor is never above the current
 // request, because a cache fills any limit and would cause one raise after another.
-func (f *facts) wholeCache() (floor Floor, cache int64) {
+func (f *facts) wholeCacheFloor() (floor Floor, cache int64) {
 	if !f.keepsCache() {
 		return Floor{}, 0
 	}
@@ -124,11 +124,11 @@ func (f *facts) probeSize() (memory int64, whyNot string) {
 }
 
 // isProbingCache reports whether the decision takes a part of the page cache away as a probe.
-func (d *draft) probes() bool {
+func (d *draft) isProbingCache() bool {
 	if d.highestFloor(size.Memory, func(f *Floor) bool { return f.Cause.Code == reason.CacheProbe }) == nil {
 		return false
 	}
-	whole, _ := d.wholeCache()
+	whole, _ := d.wholeCacheFloor()
 	return d.Need.MemoryBytes < whole.Amount
 }
 

@@ -20,15 +20,15 @@ import (
 // "Capacity" is the memory limit, or the request if there is no limit.
 
 const (
-	fullMemory  = 0.95               // memory counts as full when usage is above this share of it
-	fillTime    = 3 * 24 * time.Hour // how long usage takes to adapt to a new size
-	lastingTime = time.Hour          // a cache stays full for at least this long, and a spike does not
-	week        = 7 * day
+	fullMemory    = 0.95               // memory counts as full when usage is above this share of it
+	fillTime      = 3 * 24 * time.Hour // how long usage takes to adapt to a new size
+	fullCacheTime = time.Hour          // a cache stays full for at least this long, and a spike does not
+	week          = 7 * day
 
 	cacheTrough = 0.85 // the usage of a full cache stays above this share of its peak
 
-	maxRaisesPerDay = 3 // of CPU; see tooManyRaises
-	maxTakenBack    = 3 // how often a change may be undone within a day before revertBackoff delays the next attempt
+	maxRaisesPerDay      = 3 // of CPU; see tooManyRaises
+	revertsBeforeBackoff = 3 // how often a change may be undone within a day before revertBackoff delays the next attempt
 )
 
 // enoughMemory lowers the memory request that the rule asks for (need), if the service still has free memory or is known to fill whatever
@@ -48,7 +48,7 @@ func (f *facts) enoughMemory(need int64) (enough int64, why string) {
 	case float64(h.memoryPeakInWindow) <= fullMemory*float64(current):
 		return current, fmt.Sprintf("usage raises memory only when the peak passes %.0f %% of the request, and it is at %.0f %%, which leaves",
 			100*fullMemory, 100*float64(h.memoryPeakInWindow)/float64(current))
-	case h.fills(fullMemory):
+	case h.fillsWhatItGets(fullMemory):
 		return belowLimit, "it has " + Amount(size.Memory, capacity) + ", and fills whatever it gets, so its usage asks for no more than"
 	case f.keepsLimit(size.Memory) && h.memoryPeakInWindow <= times(fullMemory, belowLimit):
 		return belowLimit, "a request below its limit leaves some free too, which is"
@@ -59,7 +59,7 @@ func (f *facts) enoughMemory(need int64) (enough int64, why string) {
 // fillsWhatItGets reports whether the service behaved like a cache after its last raise: within three days, its usage passed the given
 // share of the new capacity, and grew by at least half as many percent as the capacity did. A container without a limit has nothing to
 // fill.
-func (h *History) fills(share float64) bool {
+func (h *History) fillsWhatItGets(share float64) bool {
 	if h.unlimited(size.Memory) {
 		return false
 	}
@@ -76,8 +76,8 @@ func (h *History) fills(share float64) bool {
 		// A short spike that happens to follow a raise does not show a cache, so only usage that stayed high for an hour counts. There are
 		// two exceptions: a spike that follows the second raise in a row may be a cache, and in the first two hours nobody can tell.
 		isRepeat := i > 0 && resizes[i-1].to > resizes[i-1].from && raise.time.Sub(resizes[i-1].time) < fillTime
-		if !isRepeat && h.Now.Sub(raise.time) > 2*lastingTime {
-			filled = min(filled, float64(lastingPeak(early))/cacheTrough)
+		if !isRepeat && h.Now.Sub(raise.time) > 2*fullCacheTime {
+			filled = min(filled, float64(sustainedPeak(early))/cacheTrough)
 		}
 		growth := float64(raise.to-raise.from) / float64(raise.from)
 		if filled > share*float64(raise.to) && filled-before >= growth/2*before {
@@ -92,8 +92,8 @@ func (h *History) fills(share float64) bool {
 }
 
 // sustainedPeak returns the highest memory usage that was kept up for fullCacheTime.
-func lastingPeak(slots []Slot) (peak int64) {
-	const length = int(lastingTime / SlotLength)
+func sustainedPeak(slots []Slot) (peak int64) {
+	const length = int(fullCacheTime / SlotLength)
 	for i := 0; i+length <= len(slots); i++ {
 		least := slots[i].MemoryBytes
 		for j := i + 1; j < i+length && least > peak; j++ {
@@ -123,13 +123,13 @@ func memoryFollows(f *facts) (floors []Floor) {
 	// If its owner has lowered a fixed heap, that is why usage fell, and more memory would stay unused.
 	isExplained := heapWasLowered(f.settings) && !f.settingMayFollow()
 	// The floor is urgent, so that the memory comes back at once. If only a part came back, that part would soon be taken away again.
-	if earlier := h.followedFrom(); earlier > 0 && !isExplained {
+	if earlier := h.memoryBeforeUsageFell(); earlier > 0 && !isExplained {
 		floors = append(floors, Floor{
-			Resource: size.Memory, Amount: earlier, End: h.lastResize(size.Memory).Add(h.scaled(week)), Urgent: true, cap: uncapped,
+			Resource: size.Memory, Amount: earlier, End: h.lastResize(size.Memory).Add(h.scaleToMemoryWindow(week)), Urgent: true, cap: uncapped,
 			Cause: Reason{reason.MemoryFollows, "memory usage fell with the last scale-down, as that of a cache does"},
 		})
 	}
-	if end := f.lastGivenBack().Add(h.scaled(SignalLifetime)); h.Now.Before(end) {
+	if end := f.lastMemoryRestore().Add(h.scaleToMemoryWindow(SignalLifetime)); h.Now.Before(end) {
 		cause := Reason{reason.MemoryFollows, "an earlier scale-down had to be reverted; there is no new attempt before " + Date(end)}
 		floors = append(floors, f.hold(size.Memory, cause, end))
 	}
@@ -138,8 +138,8 @@ func memoryFollows(f *facts) (floors []Floor) {
 
 // memoryBeforeUsageFell returns the memory request that the service had a week ago, if it has had less for at least three days, and its
 // peak usage has fallen by about the same share as the request. Otherwise it returns 0.
-func (h *History) followedFrom() int64 {
-	weekAgo, last := h.Now.Add(-h.scaled(week)), h.lastResize(size.Memory)
+func (h *History) memoryBeforeUsageFell() int64 {
+	weekAgo, last := h.Now.Add(-h.scaleToMemoryWindow(week)), h.lastResize(size.Memory)
 	var earlier int64
 	for _, change := range h.Changes {
 		if !change.Time.After(weekAgo) {
@@ -149,12 +149,12 @@ func (h *History) followedFrom() int64 {
 	// A pin or a minimum may have added memory for an event, such as a sale. When the event ends, size and usage fall together, and that is
 	// no sign of a cache.
 	isOverride := func(c resize) bool {
-		return (c.to == earlier || c.time.After(weekAgo)) && h.isPlanned(size.Memory, c.time)
+		return (c.to == earlier || c.time.After(weekAgo)) && h.isOverrideAt(size.Memory, c.time)
 	}
-	if h.Current.MemoryBytes >= earlier || slices.ContainsFunc(h.resizes(size.Memory), isOverride) || last.After(h.Now.Add(-h.scaled(fillTime))) {
+	if h.Current.MemoryBytes >= earlier || slices.ContainsFunc(h.resizes(size.Memory), isOverride) || last.After(h.Now.Add(-h.scaleToMemoryWindow(fillTime))) {
 		return 0
 	}
-	slots := h.Since(h.Now.Add(-h.scaled(Window)))
+	slots := h.Since(h.Now.Add(-h.scaleToMemoryWindow(Window)))
 	before := h.memoryPeak(slots[:len(slots)-len(h.Since(weekAgo))])
 	after := h.memoryPeak(h.Since(last.Add(time.Hour))) // After an hour, all replicas have the new size.
 	taken := 1 - float64(h.Current.MemoryBytes)/float64(earlier)
@@ -167,27 +167,27 @@ func (h *History) followedFrom() int64 {
 
 // scaleToMemoryWindow shortens a duration for a rule that looks at less than 8 days of memory usage. With a window of 2 days, memory is
 // scaled down four times as soon, so the duration is a quarter as long.
-func (h *History) scaled(length time.Duration) time.Duration {
+func (h *History) scaleToMemoryWindow(length time.Duration) time.Duration {
 	share := min(1, h.traits.MemoryWindow.Hours()/Window.Hours())
 	return time.Duration(share * float64(length))
 }
 
 // lastMemoryRestore returns when a raise last gave the service back at least half of the memory that it had lost in the 8 days before, or
 // the zero time. It ignores scale-downs that did harm: floor_probation.go reverts those, with its own reason and its own wait.
-func (f *facts) lastGivenBack() time.Time {
+func (f *facts) lastMemoryRestore() time.Time {
 	most := f.policy.bounds().high.MemoryBytes
 	resizes := capacityChanges(f.history.chosenChanges())
-	failed := failures(resizes, f.history.memoryHarm)
+	failed := findFailedScaleDowns(resizes, f.history.memoryHarm)
 	for i, raise := range slices.Backward(resizes) {
-		if f.history.isPlanned(size.Memory, raise.time) {
+		if f.history.isOverrideAt(size.Memory, raise.time) {
 			continue
 		}
 		for _, earlier := range resizes[:i] {
-			if slices.ContainsFunc(failed, func(x failure) bool { return !x.time.Before(earlier.time) && x.time.Before(raise.time) }) {
+			if slices.ContainsFunc(failed, func(x failedScaleDown) bool { return !x.time.Before(earlier.time) && x.time.Before(raise.time) }) {
 				continue
 			}
 			lost, gained := min(earlier.from, most)-raise.from, raise.to-raise.from
-			if lost > 0 && gained >= lost/2 && raise.time.Sub(earlier.time) < f.history.scaled(Window) {
+			if lost > 0 && gained >= lost/2 && raise.time.Sub(earlier.time) < f.history.scaleToMemoryWindow(Window) {
 				return raise.time
 			}
 		}
@@ -203,7 +203,7 @@ func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	if r != size.CPU || !d.raises(r) || d.followsLoad(r) {
 		return Reason{}, time.Time{}
 	}
-	raises := slices.DeleteFunc(d.history.unplannedResizes(size.CPU), func(change resize) bool {
+	raises := slices.DeleteFunc(d.history.resizesWithoutOverrides(size.CPU), func(change resize) bool {
 		return change.to < change.from || d.history.Now.Sub(change.time) >= 24*time.Hour
 	})
 	least := d.Current.CPUMillis
@@ -214,7 +214,7 @@ func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 			count = int(math.Log2(float64(d.Current.CPUMillis) / float64(least)))
 		}
 		if count >= maxRaisesPerDay { // The delay lasts until this raise is a day old.
-			end := d.earliest(r, raise.time.Add(day))
+			end := d.earliestChange(r, raise.time.Add(day))
 			return Reason{reason.TooManyRaises, fmt.Sprintf("CPU was scaled up from %s within a day, and may be scaled up again on %s",
 				Amount(r, least), Date(end))}, end
 		}
@@ -234,19 +234,19 @@ func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 	for i := 1; i < len(resizes); i++ {
 		attempt, revert := resizes[i-1], resizes[i]
 		isUndone := revert.to == current && (attempt.to > current) == d.raises(r)
-		if d.isPlanned(r) && !d.wasPlannedAt(r, revert.time) { // That was the end of an earlier pin or minimum, and not a revert.
+		if d.followsOverride(r) && !d.hadOverrideAt(r, revert.time) { // That was the end of an earlier pin or minimum, and not a revert.
 			continue
 		}
 		if isUndone && revert.time.Sub(attempt.time) < time.Hour && d.history.Now.Sub(revert.time) < 24*time.Hour {
 			reverts = append(reverts, revert.time)
 		}
 	}
-	if len(reverts) < maxTakenBack {
+	if len(reverts) < revertsBeforeBackoff {
 		return Reason{}, time.Time{}
 	}
 	last, until := reverts[len(reverts)-1], time.Time{}
 	// Reverts count for a day, so the backoff for a number of reverts ends early when the first of them is a day old.
-	for count := maxTakenBack; count <= len(reverts); count++ {
+	for count := revertsBeforeBackoff; count <= len(reverts); count++ {
 		ends := []time.Time{last.Add(time.Minute << min(count, 10)), reverts[len(reverts)-count].Add(24 * time.Hour)}
 		until = later(until, slices.MinFunc(ends, time.Time.Compare))
 	}
@@ -254,7 +254,7 @@ func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 	if killed || !d.history.Now.Before(until) {
 		return Reason{}, time.Time{}
 	}
-	end := d.earliest(r, until)
+	end := d.earliestChange(r, until)
 	return Reason{reason.TakenBack, fmt.Sprintf("%s was changed %d times within a day, and reverted to %s each time; the next attempt is on %s",
 		r, len(reverts), Amount(r, current), Date(end))}, end
 }

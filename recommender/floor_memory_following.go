@@ -38,7 +38,7 @@ func (f *facts) followsUnderAverageValue() bool {
 
 // mayLoseNodeCapacity reports whether capacity that the service frees may be gone for good: a node autoscaler can remove it, and no agent
 // may move a replica to a node that has more.
-func (f *facts) losesRoomForGood() bool { return f.history.Pods.Evictable && !f.mayMove() }
+func (f *facts) mayLoseNodeCapacity() bool { return f.history.Pods.Evictable && !f.mayMove() }
 
 // mayMove reports whether an agent may evict a running replica, so that it is scheduled on a node with more free capacity.
 func (f *facts) mayMove() bool {

@@ -38,7 +38,7 @@ const (
 
 // oomFloors asks for more memory than a replica had when it was OOM-killed or refused requests. That is normally 20 % more, and twice as
 // much if the replica was killed again soon after a raise.
-func killed(f *facts) []Floor {
+func oomFloors(f *facts) []Floor {
 	h := f.history
 	worst := h.worstSignal()
 	if worst.MemoryBytes == 0 {
@@ -57,7 +57,7 @@ func killed(f *facts) []Floor {
 		who = "its release " + release
 	}
 	cause := Reason{code, fmt.Sprintf("%s %s at %s on %s", who, what, at, Date(worst.Time))}
-	floor := clearOf(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(SignalLifetime))
+	floor := floorAboveLimit(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(SignalLifetime))
 	floor.release = release
 	floor.Urgent, floor.cap, floor.isOld = true, uncapped, h.Now.Sub(h.Signals[len(h.Signals)-1].Time) >= rescueLifetime
 	// Without known limits, the size at which a replica was killed is only a guess. Doubling it would multiply the error.
@@ -65,10 +65,10 @@ func killed(f *facts) []Floor {
 		return []Floor{floor}
 	}
 
-	budget := f.budget()
-	floor.Amount, floor.notable = budget.floor, h.Now.Sub(worst.Time) < rescueLifetime
-	if f.asksForMore(&floor) && budget.doubled > floor.Amount {
-		floor.Amount, floor.End = budget.doubled, budget.renewed.Add(Window)
+	budget := f.memoryBudget()
+	floor.Amount, floor.isAlwaysReported = budget.killFloor, h.Now.Sub(worst.Time) < rescueLifetime
+	if f.asksForMore(&floor) && budget.crashLoopFloor > floor.Amount {
+		floor.Amount, floor.End = budget.crashLoopFloor, budget.renewed.Add(Window)
 		floor.Cause.Message += ", within 30 minutes of the last raise"
 	}
 	// The cap of the current series of raises does not apply to a higher amount. That amount is from an earlier series, and was within the
@@ -77,8 +77,8 @@ func killed(f *facts) []Floor {
 		floor.cap = budget.seriesCap()
 	}
 	mayFall := f.policy.roundUp(size.Memory, f.resolve(floor).request) < h.Current.MemoryBytes
-	if floor.notable && mayFall {
-		return []Floor{floor, f.afterRescue(cause, worst.Time.Add(rescueLifetime))}
+	if floor.isAlwaysReported && mayFall {
+		return []Floor{floor, f.keepAfterRescue(cause, worst.Time.Add(rescueLifetime))}
 	}
 	return []Floor{floor}
 }
@@ -106,13 +106,13 @@ func (h *History) killedMemory() (highest int64) {
 
 // keepAfterRescue returns a floor at the current memory request, for a service that has just been short of memory. Its usage does not show
 // yet how much would be enough.
-func (f *facts) afterRescue(cause Reason, end time.Time) Floor {
-	return Floor{Resource: size.Memory, Amount: f.ownMemory(), Cause: cause, End: end, notable: true}
+func (f *facts) keepAfterRescue(cause Reason, end time.Time) Floor {
+	return Floor{Resource: size.Memory, Amount: f.memoryWithoutPin(), Cause: cause, End: end, isAlwaysReported: true}
 }
 
 // nearLimitFloor raises memory when usage is about to reach the limit, to prevent an OOM kill. The cause may be a harmless cache that fills
 // whatever it gets, so the raise is made only in place, and has a lower cap than a raise after a kill.
-func nearLimit(f *facts) []Floor {
+func nearLimitFloor(f *facts) []Floor {
 	h := f.history
 	signal, capacity := h.lastNearLimit(), h.capacity(size.Memory)
 	if signal.MemoryBytes == 0 {
@@ -121,11 +121,11 @@ func nearLimit(f *facts) []Floor {
 	message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, signal.MemoryBytes), Date(signal.Time))
 	cause, end := Reason{reason.NearMemoryLimit, message}, signal.Time.Add(nearLimitLifetime)
 	if !nearly(signal.MemoryBytes, capacity) {
-		return []Floor{f.afterRescue(cause, end)}
+		return []Floor{f.keepAfterRescue(cause, end)}
 	}
-	most := f.budget().capWithoutKill()
-	if f.reachable(most) <= capacity {
-		return []Floor{f.afterRescue(Reason{reason.NearLimitCap, message + "; it may be a cache, so that signal raises it no further"}, end)}
+	most := f.memoryBudget().capWithoutKill()
+	if f.reachableCapacity(most) <= capacity {
+		return []Floor{f.keepAfterRescue(Reason{reason.NearLimitCap, message + "; it may be a cache, so that signal raises it no further"}, end)}
 	}
 	return []Floor{{
 		Resource: size.Memory, Amount: times(nearLimitBumpRatio, capacity), Limit: true, Cause: cause, End: end, Urgent: true, InPlace: true, cap: most,
@@ -155,7 +155,7 @@ func (h *History) lastNearLimit() (last Signal) {
 func (f *facts) isOutOfMemory() bool {
 	h := f.history
 	if h.Limits.Known {
-		return len(h.Signals) > 0 && f.budget().floor > h.capacity(size.Memory)
+		return len(h.Signals) > 0 && f.memoryBudget().killFloor > h.capacity(size.Memory)
 	}
 	return times(clearance, h.worstSignal().MemoryBytes) > h.capacity(size.Memory)
 }
@@ -163,21 +163,21 @@ func (f *facts) isOutOfMemory() bool {
 // isNearLimit reports whether there is a near-limit signal at the current capacity, and the cap allows a raise for it.
 func (f *facts) isNearLimit() bool {
 	capacity := f.history.capacity(size.Memory)
-	return nearly(f.history.lastNearLimit().MemoryBytes, capacity) && f.budget().capWithoutKill() > capacity
+	return nearly(f.history.lastNearLimit().MemoryBytes, capacity) && f.memoryBudget().capWithoutKill() > capacity
 }
 
 // reportOOMCap adds a reason to the decision if the service still runs out of memory although its raises have reached their cap.
-func oomCap(d *draft) {
+func reportOOMCap(d *draft) {
 	h := d.history
 	if !h.Limits.Known || len(h.Signals) == 0 {
 		return
 	}
-	budget, capacity := d.budget(), h.capacity(size.Memory)
+	budget, capacity := d.memoryBudget(), h.capacity(size.Memory)
 	// While two releases run, as with a canary, the service's size is that of the earlier release, which does not get the raises.
 	if h.runsSeveralReleases() {
 		capacity = max(capacity, budget.killedAt)
 	}
-	if capacity >= d.reachable(budget.seriesCap()) && times(clearance, budget.killedAt) > capacity {
+	if capacity >= d.reachableCapacity(budget.seriesCap()) && times(clearance, budget.killedAt) > capacity {
 		d.limited = slices.Insert(d.limited, 0, Reason{reason.OOMCap, fmt.Sprintf(
 			"it ran out of memory at %s after raises from %s, and gets no more: look for a leak, or set a larger size yourself",
 			Amount(size.Memory, budget.killedAt), Amount(size.Memory, budget.base))})
@@ -188,7 +188,7 @@ func oomCap(d *draft) {
 // reportChangeNotApplied adds a reason to the decision if a replica ran out of memory with less than the service's size, which means that a
 // raise has not reached that replica. The service's size is enough, so it is not raised again. An agent or a person has to resize the
 // replica.
-func changeNotApplied(d *draft) {
+func reportChangeNotApplied(d *draft) {
 	h := d.history
 	signal, ok := h.lastSignalBelowSize()
 	if !ok {
@@ -231,7 +231,7 @@ func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
 
 // reportOOMLoop adds a reason to the decision if the service is OOM-killed again and again at the size that it still has, whatever keeps it
 // from getting more.
-func crashLoop(d *draft) {
+func reportOOMLoop(d *draft) {
 	h := d.history
 	kills := h.killsSince(h.Now.Add(-crashLoopWindow))
 	if len(kills) < crashLoopKills {
@@ -347,14 +347,14 @@ func (h *History) mayHaveHad(signal Signal) bool {
 	covers := func(since time.Time, bytes int64) bool {
 		return since.Before(signal.Time.Add(resizeTime)) && (signal.MemoryBytes <= bytes || nearly(signal.MemoryBytes, bytes))
 	}
-	return !h.OffersKnown || slices.ContainsFunc(h.Offers, func(o Offer) bool { return covers(o.Time, o.MemoryBytes) }) ||
+	return !h.TargetLimitsKnown || slices.ContainsFunc(h.TargetLimits, func(o TargetLimit) bool { return covers(o.Time, o.MemoryBytes) }) ||
 		slices.ContainsFunc(h.Changes, func(c Change) bool { return covers(c.Time, c.capacity(size.Memory)) })
 }
 
 // reportUnlikelyLimit adds a remark to the decision if a signal of the last day names a limit that the service has never had, and therefore
 // counts at a lower one. Either the signal's source is at fault, or a rollout to a size that the owner has set is stuck at its first
 // replica.
-func unlikelyLimit(d *draft) {
+func reportUnlikelyLimit(d *draft) {
 	h := d.history
 	for _, signal := range slices.Backward(h.Signals) {
 		if !h.Limits.Known || h.Now.Sub(signal.Time) > 24*time.Hour {

@@ -45,7 +45,7 @@ func (f *facts) probeNeedsRestart() bool { return f.history.Pods.Known && f.memo
 
 // restartForbidden holds a scale-down of memory if the engine would have to restart for it, and the policy does not allow that.
 func restartForbidden(f *facts) []Floor {
-	if !f.settingNeedsRestart() || f.restartRemedy() == "" {
+	if !f.settingNeedsRestart() || f.missingRestartPermission() == "" {
 		return nil
 	}
 	return []Floor{f.holdForRestart(fmt.Sprintf("`%s` follows the limit only when %s starts", f.setting.Name, f.setting.Engine))}
@@ -53,13 +53,13 @@ func restartForbidden(f *facts) []Floor {
 
 // holdForRestart returns a floor at the current memory, whose message says why a restart is needed and how to allow one.
 func (f *facts) holdForRestart(why string) Floor {
-	message := fmt.Sprintf("%s, so it would have to restart; it waits until its policy has %s", why, f.restartRemedy())
+	message := fmt.Sprintf("%s, so it would have to restart; it waits until its policy has %s", why, f.missingRestartPermission())
 	return f.hold(size.Memory, Reason{reason.NeedsRestart, message}, time.Time{})
 }
 
 // missingRestartPermission returns what the policy would have to say to allow a restart of the service, such as "disruption: rolling". It
 // returns "" if the policy allows the restart, or if the scale-down can do without one.
-func (f *facts) restartRemedy() string {
+func (f *facts) missingRestartPermission() string {
 	h, needed := f.history, DisruptionRolling
 	if h.Current.Replicas == 1 {
 		needed = DisruptionRestart

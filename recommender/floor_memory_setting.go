@@ -125,12 +125,12 @@ func (f *facts) readSettings() {
 		return
 	}
 	f.settings, f.setting = settings, settings[len(settings)-1]
-	if f.setting.Mode == "" && h.hasFollowed(settings) {
+	if f.setting.Mode == "" && h.settingHasFollowedLimit(settings) {
 		f.setting.Mode = SettingFollows
 	}
 	h.exitsWhenFull = f.setting.ReadAtStart
 	drop(&h.Signals, func(signal Signal) bool {
-		isUseless := !signal.Kill && !mayHelp(settings, signal.Time, h.MemoryAt(signal))
+		isUseless := !signal.Kill && !moreMemoryMayHelp(settings, signal.Time, h.MemoryAt(signal))
 		if isUseless {
 			f.uselessRefusals = append(f.uselessRefusals, signal)
 		}
@@ -143,7 +143,7 @@ func (f *facts) readSettings() {
 //
 // If the setting's mode is unknown, one raise is allowed in order to find out. A setting that had the same value at a lower limit does not
 // follow the limit.
-func mayHelp(settings []Setting, refused time.Time, limit int64) bool {
+func moreMemoryMayHelp(settings []Setting, refused time.Time, limit int64) bool {
 	setting := settingAt(settings, refused)
 	if setting.Bytes == 0 || setting.Mode != "" {
 		return setting.Bytes == 0 || setting.Mode == SettingFollows
@@ -161,7 +161,7 @@ func mayHelp(settings []Setting, refused time.Time, limit int64) bool {
 
 // settingHasFollowedLimit reports whether the setting has kept its share of the limit when the limit was raised after a refusal. Other
 // changes of the limit prove nothing, because a person may have changed the limit and the setting together.
-func (h *History) hasFollowed(settings []Setting) bool {
+func (h *History) settingHasFollowedLimit(settings []Setting) bool {
 	now := settings[len(settings)-1]
 	return slices.ContainsFunc(settings, func(then Setting) bool {
 		return now.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.MemoryBytes, then.LimitBytes) })
@@ -259,7 +259,7 @@ func followingSetting(f *facts) []Floor {
 
 // settingTooSmall handles refusals that more memory would not have prevented. It tells the owner to raise the setting, and forbids a
 // scale-down, because the larger setting will need the memory.
-func uselessRefusals(f *facts) (floors []Floor) {
+func settingTooSmall(f *facts) (floors []Floor) {
 	h, s := f.history, &f.setting
 	if len(f.uselessRefusals) == 0 {
 		return nil
@@ -271,7 +271,7 @@ func uselessRefusals(f *facts) (floors []Floor) {
 		if need := times(clearance, s.FloorBytes); need > h.capacity(size.Memory) {
 			advice += ", and memory to " + Amount(size.Memory, need)
 		}
-		floors = append(floors, f.cannotRaise(Reason{reason.SettingTooSmall, advice}, last.Add(refusalLifetime)))
+		floors = append(floors, f.limitedFloor(Reason{reason.SettingTooSmall, advice}, last.Add(refusalLifetime)))
 	}
 	if end := last.Add(h.traits.MemoryWindow); h.Now.Before(end) {
 		cause := Reason{reason.EngineSetting, fmt.Sprintf("%s, as `%s` was too small; it waits until %s", message, s.Name, Date(end))}

@@ -30,7 +30,7 @@ const (
 
 // thrashingFloor raises memory in place while the service is thrashing. Its data may be far larger than any limit. So the raises stop at
 // twice the size that a person or an OOM kill last set, unless they keep helping, in which case they stop at eight times that size.
-func thrashing(f *facts) []Floor {
+func thrashingFloor(f *facts) []Floor {
 	h := f.history
 	capacity := h.capacity(size.Memory)
 	current := h.thrashingAt(capacity, h.Now.Add(-thrashingLifetime), h.Now)
@@ -39,16 +39,16 @@ func thrashing(f *facts) []Floor {
 	}
 	last := current[len(current)-1].Time
 	message, end := fmt.Sprintf("it was thrashing at its limit of %s on %s", Amount(size.Memory, capacity), Date(last)), last.Add(thrashingLifetime)
-	budget := f.budget()
+	budget := f.memoryBudget()
 	most, whyNoMore := budget.cap(), "its raises have reached eight times its size"
 	if raises := h.thrashingRaises(); len(raises) > 0 && raises[len(raises)-1].to == capacity && most > capacity {
 		if useless := raises[len(raises)-1].whyUseless(); useless != "" {
 			most, whyNoMore = budget.capWithoutKill(), useless
 		}
 	}
-	if f.reachable(most) <= capacity {
+	if f.reachableCapacity(most) <= capacity {
 		message += ", and gets no more for that, as " + whyNoMore + "; its data may be far larger than its memory: set a larger size yourself"
-		return []Floor{f.cannotRaise(Reason{reason.ThrashingCap, message}, end)}
+		return []Floor{f.limitedFloor(Reason{reason.ThrashingCap, message}, end)}
 	}
 	return []Floor{{
 		Resource: size.Memory, Amount: h.thrashingNeed(last), Limit: true, Cause: Reason{reason.Thrashing, message}, End: end,
@@ -71,26 +71,26 @@ func (h *History) thrashingNeed(at time.Time) int64 {
 
 // pastThrashingFloor keeps a scale-down 20 % above the highest limit at which the service has thrashed. It raises nothing. It lasts as long
 // as the floor for a failed scale-down does, which is up to 90 days.
-func thrashedAt(f *facts) []Floor {
-	h, lifetime := f.history, f.history.scaled(SignalLifetime)
-	var worst Trouble
+func pastThrashingFloor(f *facts) []Floor {
+	h, lifetime := f.history, f.history.scaleToMemoryWindow(SignalLifetime)
+	var worst Incident
 	for _, t := range h.provenThrashing(lifetime) {
 		if capacity := h.MemoryAt(t.signal()); capacity >= worst.MemoryBytes {
-			worst = Trouble{Time: t.Time, MemoryBytes: capacity}
+			worst = Incident{Time: t.Time, MemoryBytes: capacity}
 		}
 	}
 	if worst.MemoryBytes == 0 {
 		return nil
 	}
 	cause := Reason{reason.Thrashed, fmt.Sprintf("it thrashed at a limit of %s on %s", Amount(size.Memory, worst.MemoryBytes), Date(worst.Time))}
-	floor := clearOf(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(lifetime))
+	floor := floorAboveLimit(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(lifetime))
 	floor.Amount = min(floor.Amount, h.capacity(size.Memory))
 	return []Floor{floor}
 }
 
 // thrashingAt returns the incidents of thrashing that happened at the given capacity between two times.
-func (h *History) thrashingAt(capacity int64, after, until time.Time) []Trouble {
-	return slices.DeleteFunc(h.troubleOf(TroubleThrashing, after, until), func(t Trouble) bool { return !nearly(h.MemoryAt(t.signal()), capacity) })
+func (h *History) thrashingAt(capacity int64, after, until time.Time) []Incident {
+	return slices.DeleteFunc(h.incidentsOf(IncidentThrashing, after, until), func(t Incident) bool { return !nearly(h.MemoryAt(t.signal()), capacity) })
 }
 
 // thrashingRaise is a raise that has followed thrashing.
@@ -104,7 +104,7 @@ type thrashingRaise struct {
 	readsAtBase      float64   // reads from disk per second of CPU, while it thrashed at base; 0 if unknown
 	readsAfter       float64   // the same, at the new capacity
 	until            time.Time // when the next resize came; zero if there is none
-	thrashesStill    bool      // the service thrashed at the new capacity too, within an hour
+	stillThrashes    bool      // the service thrashed at the new capacity too, within an hour
 	isLoweredFurther bool      // a later scale-down went to less than 20 % above the capacity before this raise
 }
 
@@ -128,7 +128,7 @@ func (h *History) thrashingRaises() (raises []thrashingRaise) {
 			series = series[1:]
 		}
 		raises = append(raises, thrashingRaise{
-			resize: r, base: series[0].capacity, readsAtBase: series[0].reads, readsAfter: meanReads(after), thrashesStill: len(after) > 0,
+			resize: r, base: series[0].capacity, readsAtBase: series[0].reads, readsAfter: meanReads(after), stillThrashes: len(after) > 0,
 			isLoweredFurther: slices.ContainsFunc(resizes[i+1:], func(later resize) bool { return later.to < times(clearance, r.from) }),
 		})
 		if i+1 < len(resizes) {
@@ -147,7 +147,7 @@ func (h *History) thrashingRaises() (raises []thrashingRaise) {
 // serves as many reads after a raise that helps, and the service waits for it just as long. It only answers more queries meanwhile.
 func (r *thrashingRaise) whyUseless() string {
 	switch {
-	case !r.thrashesStill:
+	case !r.stillThrashes:
 		return ""
 	case r.readsAtBase == 0 || r.readsAfter == 0:
 		return "its source does not tell whether the raises have reduced its reads from disk"
@@ -164,7 +164,7 @@ func (r *thrashingRaise) didNotHelp() bool {
 }
 
 // meanReads returns the mean of ReadsPerCPUSecond over the incidents, or 0 if there are none.
-func meanReads(thrashing []Trouble) (mean float64) {
+func meanReads(thrashing []Incident) (mean float64) {
 	for _, t := range thrashing {
 		mean += t.ReadsPerCPUSecond / float64(len(thrashing))
 	}
@@ -173,15 +173,15 @@ func meanReads(thrashing []Trouble) (mean float64) {
 
 // provenThrashing returns those recent incidents of thrashing that show that the service needs more memory than it had. An incident does
 // not show that if the service never used the raise that followed, or if the last of a series of raises did not help.
-func (h *History) provenThrashing(within time.Duration) []Trouble {
-	all := h.troubleOf(TroubleThrashing, h.Now.Add(-within), h.Now)
+func (h *History) provenThrashing(within time.Duration) []Incident {
+	all := h.incidentsOf(IncidentThrashing, h.Now.Add(-within), h.Now)
 	if len(all) == 0 {
 		return nil
 	}
 	raises := h.thrashingRaises()
 	for i, r := range raises {
 		isLast := i+1 == len(raises) || raises[i+1].from != r.to
-		all = slices.DeleteFunc(all, func(t Trouble) bool {
+		all = slices.DeleteFunc(all, func(t Incident) bool {
 			capacity := h.MemoryAt(t.signal())
 			if isLast && r.didNotHelp() {
 				isAtSizeOfSeries := capacity >= r.base && capacity <= r.to
@@ -189,7 +189,7 @@ func (h *History) provenThrashing(within time.Duration) []Trouble {
 				return isAtSizeOfSeries && isAroundRaise
 			}
 			precedesRaise := nearly(capacity, r.from) && t.Time.Before(r.time.Add(rolloutTime))
-			return precedesRaise && !r.thrashesStill && h.wasUnused(&r)
+			return precedesRaise && !r.stillThrashes && h.wasUnused(&r)
 		})
 	}
 	return all
@@ -217,7 +217,7 @@ func (h *History) wasUnused(r *thrashingRaise) bool {
 // floor tells the owner to enlarge the program's own cache. It also keeps the current memory, which that larger cache will need.
 func directReads(f *facts) []Floor {
 	h := f.history
-	recent := h.troubleOf(TroubleDirectReads, h.Now.Add(-directReadsLifetime), h.Now)
+	recent := h.incidentsOf(IncidentDirectReads, h.Now.Add(-directReadsLifetime), h.Now)
 	if len(recent) == 0 {
 		return nil
 	}
@@ -229,5 +229,5 @@ func directReads(f *facts) []Floor {
 	}
 	message := fmt.Sprintf("it lost %d %% of its time to reads that bypass the page cache (direct I/O) on %s, so more memory alone would not help; %s",
 		last.LostPercent, Date(last.Time), remedy)
-	return []Floor{f.cannotRaise(Reason{reason.DirectReads, message}, last.Time.Add(directReadsLifetime))}
+	return []Floor{f.limitedFloor(Reason{reason.DirectReads, message}, last.Time.Add(directReadsLifetime))}
 }

@@ -17,21 +17,21 @@ import (
 
 const (
 	// recentUsageTime is how far back the usage goes that a lower request has to cover.
-	presentTime = 10 * time.Minute
+	recentUsageTime = 10 * time.Minute
 	// A limit is not lowered if it has throttled the service for this share of the surge window, or more.
-	calmShare = 0.05
+	maxThrottledShare = 0.05
 	// A limit that moves with the load is lowered only once this share of it is enough.
 	worthLowering = 0.75
 )
 
 // slotsInLast returns the slots that overlap the period of the given length that ends now.
-func (h *History) overlapping(length time.Duration) []Slot {
+func (h *History) slotsInLast(length time.Duration) []Slot {
 	return h.Since(h.Now.Add(-length - SlotLength + time.Second))
 }
 
 // highestInLast returns the highest value among slotsInLast(length), and the time at which the slot with that value drops out of them.
-func (h *History) highestIn(length time.Duration, value func(*Slot) int64) (highest int64, until time.Time) {
-	slots := h.overlapping(length)
+func (h *History) highestInLast(length time.Duration, value func(*Slot) int64) (highest int64, until time.Time) {
+	slots := h.slotsInLast(length)
 	for i := range slots {
 		if v := value(&slots[i]); v >= highest {
 			highest, until = v, time.Unix(slots[i].Start, 0).Add(SlotLength+length)
@@ -41,7 +41,7 @@ func (h *History) highestIn(length time.Duration, value func(*Slot) int64) (high
 }
 
 // cpuPerReplica returns how much CPU the busiest replica would have used in a slot, if the given number of replicas had shared the load.
-func (h *History) perReplica(s *Slot, replicas int64) int64 {
+func (h *History) cpuPerReplica(s *Slot, replicas int64) int64 {
 	measured := int64(s.CPUReplicas)
 	if replicas <= 0 || measured <= replicas {
 		return s.CPUMillis
@@ -71,15 +71,15 @@ func cpuUsed(f *facts) []Floor {
 	if !f.ruleSizes(size.CPU) {
 		return nil
 	}
-	used, end := h.highestIn(min(presentTime, window), func(s *Slot) int64 { return h.perReplica(s, h.Current.Replicas) })
+	used, end := h.highestInLast(min(recentUsageTime, window), func(s *Slot) int64 { return h.cpuPerReplica(s, h.Current.Replicas) })
 	floors := []Floor{{
-		Resource: size.CPU, Amount: min(used, h.Current.CPUMillis), End: end, Temporary: f.hasTemporaryCPU(), slides: true,
+		Resource: size.CPU, Amount: min(used, h.Current.CPUMillis), End: end, Temporary: f.hasTemporaryCPU(), isRenewedByUsage: true,
 		Cause: Reason{reason.CPUUsed, "a replica needs " + Cores(used) + " for the load of the last minutes"},
 	}}
 	if !f.cpuLimitMayFall() && !f.hasTemporaryLimit() {
 		return floors
 	}
-	peak, end := h.highestIn(window, func(s *Slot) int64 {
+	peak, end := h.highestInLast(window, func(s *Slot) int64 {
 		if s.Starting && !f.hasTemporaryCPU() { // The peak of a start is not load, and cpuPeakFloor covers it.
 			return s.CPUMillis
 		}
@@ -97,7 +97,7 @@ func cpuUsed(f *facts) []Floor {
 		amount = limit
 	}
 	return append(floors, Floor{
-		Resource: size.CPU, Amount: amount, Limit: true, Cause: Reason{reason.CPUUsed, message}, End: end, Temporary: f.hasTemporaryCPU(), slides: true,
+		Resource: size.CPU, Amount: amount, Limit: true, Cause: Reason{reason.CPUUsed, message}, End: end, Temporary: f.hasTemporaryCPU(), isRenewedByUsage: true,
 	})
 }
 
@@ -108,15 +108,15 @@ func replicasUsed(f *facts) []Floor {
 	if !f.ruleSizes(size.Replicas) || cpuEach == 0 {
 		return nil
 	}
-	if asked := f.rule.Size.CPUMillis; asked > 0 && !f.keepsLimit(size.CPU) {
-		busiest, _ := h.highestIn(presentTime, func(s *Slot) int64 { return s.CPUMillis })
+	if asked := f.ruleNeed.Size.CPUMillis; asked > 0 && !f.keepsLimit(size.CPU) {
+		busiest, _ := h.highestInLast(recentUsageTime, func(s *Slot) int64 { return s.CPUMillis })
 		cpuEach = max(asked, min(busiest, cpuEach))
 	}
-	used, end := h.highestIn(presentTime, func(s *Slot) int64 { return s.CPUTotalMillis })
+	used, end := h.highestInLast(recentUsageTime, func(s *Slot) int64 { return s.CPUTotalMillis })
 	message := fmt.Sprintf("its replicas together used %s in the last minutes, and each has %s", Cores(used), Amount(size.CPU, cpuEach))
 	return []Floor{{
 		Resource: size.Replicas, Amount: min(ceilDiv(used, cpuEach), h.Current.Replicas), Cause: Reason{reason.CPUUsed, message},
-		End: end, slides: true,
+		End: end, isRenewedByUsage: true,
 	}}
 }
 
@@ -126,15 +126,15 @@ func cpuThrottled(f *facts) []Floor {
 	if !f.limitHidesCPU() {
 		return nil
 	}
-	slots, seconds := h.overlapping(window), 0.0
+	slots, seconds := h.slotsInLast(window), 0.0
 	for i := len(slots) - 1; i >= 0; i-- {
 		seconds += float64(slots[i].ThrottledSeconds)
 		if !slots[i].ThrottlingKnown && slots[i].atLimit(h.capacity(size.CPU)) {
 			seconds += float64(atLimitThrottled)
 		}
-		if seconds >= calmShare*max(window, SlotLength).Seconds() {
+		if seconds >= maxThrottledShare*max(window, SlotLength).Seconds() {
 			return []Floor{{
-				Resource: size.CPU, Amount: h.capacity(size.CPU), Limit: true, Temporary: f.hasTemporaryCPU(), slides: true,
+				Resource: size.CPU, Amount: h.capacity(size.CPU), Limit: true, Temporary: f.hasTemporaryCPU(), isRenewedByUsage: true,
 				Cause: Reason{reason.CPUThrottled, "it was at its CPU limit for at least 5 % of the last " + h.DescribeWindow(window)},
 				End:   time.Unix(slots[i].Start, 0).Add(SlotLength + window),
 			}}
@@ -145,7 +145,7 @@ func cpuThrottled(f *facts) []Floor {
 
 // holdWhileUnhealthy forbids scale-downs while usage is lower than the demand. Replicas that crash or cannot start use next to nothing, so
 // such a service keeps its CPU and its replicas. A service that is short of CPU cannot use all that it needs, so it keeps its replicas.
-func unhealthy(f *facts) (floors []Floor) {
+func holdWhileUnhealthy(f *facts) (floors []Floor) {
 	h := f.history
 	hold := func(r size.Resource, cause Reason, end time.Time) {
 		if f.ruleSizes(r) {
@@ -170,7 +170,7 @@ func unhealthy(f *facts) (floors []Floor) {
 // returns the latest time at which that stops counting, which is an hour after the last crash or kill.
 func (h *History) crashingUntil() (end time.Time) {
 	since := h.Now.Add(-time.Hour)
-	if crashes := h.troubleOf(TroubleCrash, since, h.Now); !repeatedAt(crashes).IsZero() {
+	if crashes := h.incidentsOf(IncidentCrash, since, h.Now); !firstRepeatedCrash(crashes).IsZero() {
 		end = crashes[len(crashes)-1].Time.Add(time.Hour)
 	}
 	if kills := h.killsSince(since); len(kills) >= crashLoopKills {

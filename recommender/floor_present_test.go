@@ -54,7 +54,7 @@ func TestNoReplicaIsRemovedFromAServiceInTrouble(t *testing.T) {
 	for name, happens := range map[string]func(*container){
 		"crashes":      func(c *container) { signs["crash"](c); signs["crash"](c) },
 		"OOM kills":    func(c *container) { kills(&c.History, gib, 3) },
-		"short of CPU": func(c *container) { c.signalCPU(recommender.TroubleThrottled, 4000) },
+		"short of CPU": func(c *container) { c.signalCPU(recommender.IncidentThrottled, 4000) },
 	} {
 		c := &container{History: *steady(has(4, 1, 3), 50, gib/10), policy: *shipped(t, "threshold")}
 		require.EqualValues(t, 2, c.decide().Target.Replicas)
@@ -76,8 +76,8 @@ func TestAdviceRemovesNoReplicaThatTheLoadFills(t *testing.T) {
 	}
 }
 
-func (c *container) signalCPU(kind recommender.TroubleKind, millis int64) {
-	c.Trouble = append(c.Trouble, recommender.Trouble{Kind: kind, Time: c.Now, CPUMillis: millis})
+func (c *container) signalCPU(kind recommender.IncidentKind, millis int64) {
+	c.Incidents = append(c.Incidents, recommender.Incident{Kind: kind, Time: c.Now, CPUMillis: millis})
 }
 
 func TestWayBackToTheOwnersMemoryHasNoCap(t *testing.T) {

@@ -38,7 +38,7 @@ func (h *History) probationEnd(scaleDown resize) time.Time {
 			recordStart(slot)
 		}
 	}
-	for _, crash := range h.troubleOf(TroubleCrash, scaleDown.time, h.Now) {
+	for _, crash := range h.incidentsOf(IncidentCrash, scaleDown.time, h.Now) {
 		recordStart(crash.Time)
 	}
 	for _, kill := range h.killsSince(scaleDown.time) {
@@ -48,7 +48,7 @@ func (h *History) probationEnd(scaleDown resize) time.Time {
 }
 
 // failedScaleDown is a scale-down, together with the harm that followed it.
-type failure struct {
+type failedScaleDown struct {
 	resize
 	harm
 }
@@ -60,13 +60,13 @@ type harm struct {
 }
 
 // findFailedScaleDowns returns those of the resizes that were scale-downs, and for which harmOf finds harm.
-func failures(resizes []resize, harmOf func(scaleDown resize) harm) (found []failure) {
+func findFailedScaleDowns(resizes []resize, harmOf func(scaleDown resize) harm) (found []failedScaleDown) {
 	for _, r := range resizes {
 		if r.to > r.from {
 			continue
 		}
 		if harm := harmOf(r); harm.what != "" {
-			found = append(found, failure{r, harm})
+			found = append(found, failedScaleDown{r, harm})
 		}
 	}
 	return found
@@ -76,12 +76,12 @@ func failures(resizes []resize, harmOf func(scaleDown resize) harm) (found []fai
 // eviction or a new crash loop.
 func memoryProbation(f *facts) []Floor {
 	h := f.history
-	if len(h.Signals) == 0 && len(h.Trouble) == 0 {
+	if len(h.Signals) == 0 && len(h.Incidents) == 0 {
 		return nil
 	}
-	floors := h.probation(size.Memory, h.capacity(size.Memory), capacityChanges(h.chosenChanges()), h.memoryHarm)
+	floors := h.probationFloors(size.Memory, h.capacity(size.Memory), capacityChanges(h.chosenChanges()), h.memoryHarm)
 	if f.keepsLimit(size.Memory) { // The request can fall without the limit, and the only harm that this can cause is an eviction.
-		for _, floor := range h.probation(size.Memory, h.Current.MemoryBytes, h.resizes(size.Memory), h.evictionHarm) {
+		for _, floor := range h.probationFloors(size.Memory, h.Current.MemoryBytes, h.resizes(size.Memory), h.evictionHarm) {
 			floor.Limit = false
 			floors = append(floors, floor)
 		}
@@ -101,17 +101,17 @@ func cpuProbation(f *facts) []Floor {
 	}
 	limits := h.lastingCPULimits()
 	harmOf := func(scaleDown resize) harm { return f.cpuHarm(scaleDown, limits) }
-	return h.probation(size.CPU, f.lastingCPU.capacity(), limits, harmOf)
+	return h.probationFloors(size.CPU, f.lastingCPU.capacity(), limits, harmOf)
 }
 
 // probationFloors returns the floors that follow from the failed scale-downs among the resizes. current is the amount that the service has
 // now. The caps on raises do not apply to a revert, because the service has had that size before.
-func (h *History) probation(r size.Resource, current int64, resizes []resize, harmOf func(resize) harm) (floors []Floor) {
+func (h *History) probationFloors(r size.Resource, current int64, resizes []resize, harmOf func(resize) harm) (floors []Floor) {
 	wait, lifetime := Window, SignalLifetime
 	if r == size.Memory {
-		wait, lifetime = h.scaled(wait), h.scaled(lifetime)
+		wait, lifetime = h.scaleToMemoryWindow(wait), h.scaleToMemoryWindow(lifetime)
 	}
-	for _, failed := range slices.Backward(failures(resizes, harmOf)) {
+	for _, failed := range slices.Backward(findFailedScaleDowns(resizes, harmOf)) {
 		message := fmt.Sprintf("%s after its %s was scaled down from %s to %s on %s",
 			failed.what, r, Amount(r, failed.from), Amount(r, failed.to), Date(failed.time))
 		// If somebody has scaled it down again since, that attempt has its own probation.
@@ -127,7 +127,7 @@ func (h *History) probation(r size.Resource, current int64, resizes []resize, ha
 			floor.Cause = Reason{reason.ScaleDownFailed, message + "; there is no new attempt before " + Date(floor.End)}
 		case age < lifetime:
 			end := failed.noticed.Add(lifetime)
-			floor = clearOf(r, failed.to, Reason{reason.ScaleDownFailed, message + "; it stays clear of that size until " + Date(end)}, end)
+			floor = floorAboveLimit(r, failed.to, Reason{reason.ScaleDownFailed, message + "; it stays clear of that size until " + Date(end)}, end)
 			floor.Amount = min(floor.Amount, current, failed.from)
 		default:
 			continue
@@ -174,8 +174,8 @@ func (h *History) memoryHarm(scaleDown resize) harm {
 	if thrashing := h.thrashingAt(scaleDown.to, begin, end); len(thrashing) > 0 {
 		return harm{thrashing[0].Time, "it thrashed"}
 	}
-	loop := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time, crashesEnd))
-	isNew := repeatedAt(h.troubleOf(TroubleCrash, scaleDown.time.Add(-probationTime), scaleDown.time)).IsZero()
+	loop := firstRepeatedCrash(h.incidentsOf(IncidentCrash, scaleDown.time, crashesEnd))
+	isNew := firstRepeatedCrash(h.incidentsOf(IncidentCrash, scaleDown.time.Add(-probationTime), scaleDown.time)).IsZero()
 	if sizeThen := h.changeAt(loop); !loop.IsZero() && isNew && sizeThen.capacity(size.Memory) <= scaleDown.to {
 		return harm{loop, "it began to crash"}
 	}
@@ -185,7 +185,7 @@ func (h *History) memoryHarm(scaleDown resize) harm {
 // evictionHarm returns the first eviction within a day of a scale-down. It ignores the eviction of a replica that was within its request
 // (MemoryBytes is 0), because other pods have caused that one.
 func (h *History) evictionHarm(scaleDown resize) harm {
-	for _, eviction := range h.troubleOf(TroubleEviction, scaleDown.time, scaleDown.time.Add(probationTime)) {
+	for _, eviction := range h.incidentsOf(IncidentEviction, scaleDown.time, scaleDown.time.Add(probationTime)) {
 		if eviction.MemoryBytes > 0 {
 			return harm{eviction.Time, "it was evicted"}
 		}
@@ -221,7 +221,7 @@ func (f *facts) cpuHarm(scaleDown resize, limits []resize) harm {
 		if slot.Start >= end.Unix() {
 			break
 		}
-		if slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting && !f.isLeftToSurge(&slot) {
+		if slot.ThrottledSeconds >= atLimitThrottled && !slot.Starting && !f.isHandledByTemporaryCPU(&slot) {
 			return harm{time.Unix(slot.Start, 0), what}
 		}
 	}

@@ -108,19 +108,19 @@ func drawTrouble(t *rapid.T, h *recommender.History) {
 		h.NearLimit = append(h.NearLimit, recommender.Signal{Time: at, MemoryBytes: sizeAt(h, at).MemoryBytes})
 	}
 	for _, at := range drawTimes(t, h, "crashes") {
-		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleCrash, Time: at, Replica: "db-0"})
+		h.Incidents = append(h.Incidents, recommender.Incident{Kind: recommender.IncidentCrash, Time: at, Replica: "db-0"})
 	}
 	for _, at := range drawTimes(t, h, "evictions") {
 		used := sizeAt(h, at).MemoryBytes * rapid.SampledFrom([]int64{0, 5, 12}).Draw(t, "quarters of the request") / 4
-		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleEviction, Time: at, MemoryBytes: used})
+		h.Incidents = append(h.Incidents, recommender.Incident{Kind: recommender.IncidentEviction, Time: at, MemoryBytes: used})
 	}
 	for _, at := range drawTimes(t, h, "thrashing") {
-		h.Trouble = append(h.Trouble, recommender.Trouble{
-			Kind: recommender.TroubleThrashing, Time: at, MemoryBytes: sizeAt(h, at).MemoryBytes,
+		h.Incidents = append(h.Incidents, recommender.Incident{
+			Kind: recommender.IncidentThrashing, Time: at, MemoryBytes: sizeAt(h, at).MemoryBytes,
 			ReadsPerCPUSecond: rapid.SampledFrom([]float64{0, 100, 900}).Draw(t, "reads"),
 		})
 	}
-	slices.SortStableFunc(h.Trouble, func(a, b recommender.Trouble) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(h.Incidents, func(a, b recommender.Incident) int { return a.Time.Compare(b.Time) })
 }
 
 // drawDatabase adds a page cache, and the settings of an engine.
@@ -143,17 +143,17 @@ func drawDatabase(t *rapid.T, h *recommender.History) {
 	}
 }
 
-var cpuShortages = []recommender.TroubleKind{
-	recommender.TroubleNearCPULimit, recommender.TroubleStarved, recommender.TroubleThrottled, recommender.TroubleSaturated,
+var cpuShortages = []recommender.IncidentKind{
+	recommender.IncidentNearCPULimit, recommender.IncidentStarved, recommender.IncidentThrottled, recommender.IncidentSaturated,
 }
 
 // drawSurge adds shortages of CPU, and says who made the last change.
 func drawSurge(t *rapid.T, h *recommender.History) {
 	for _, at := range drawTimes(t, h, "shortages of CPU") {
 		kind := rapid.SampledFrom(cpuShortages).Draw(t, "kind of shortage")
-		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: kind, Time: at, CPUMillis: sizeAt(h, at).CPUMillis})
+		h.Incidents = append(h.Incidents, recommender.Incident{Kind: kind, Time: at, CPUMillis: sizeAt(h, at).CPUMillis})
 	}
-	slices.SortStableFunc(h.Trouble, func(a, b recommender.Trouble) int { return a.Time.Compare(b.Time) })
+	slices.SortStableFunc(h.Incidents, func(a, b recommender.Incident) int { return a.Time.Compare(b.Time) })
 	switch last := &h.Changes[len(h.Changes)-1]; rapid.SampledFrom([]string{"", "", "temporary", "owner", "slow"}).Draw(t, "last change") {
 	case "temporary":
 		last.CPUCause, last.LastingCPU = "CPU_AT_LIMIT", cpu(last.Size.CPUMillis/2, last.Limits.CPUMillis/2)
@@ -168,7 +168,7 @@ func drawSurge(t *rapid.T, h *recommender.History) {
 func drawRareFacts(t *rapid.T, h *recommender.History) {
 	switch rapid.SampledFrom([]string{"", "", "", "direct reads", "init", "canary", "placeholder", "at the cap", "brief runs", "rollback"}).Draw(t, "rare fact") {
 	case "direct reads":
-		h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleDirectReads, Time: h.Now.Add(-time.Second), LostPercent: 40})
+		h.Incidents = append(h.Incidents, recommender.Incident{Kind: recommender.IncidentDirectReads, Time: h.Now.Add(-time.Second), LostPercent: 40})
 	case "init":
 		h.Pods.Reserved = [2]recommender.Reservation{{InitContainer: "init", Amount: 1500}, {InitContainer: "init", Amount: 6 * gib}}
 	case "placeholder":

@@ -46,9 +46,9 @@ type Group struct {
 }
 
 // GroupRule is implemented by a Rule that can size groups.
-type Planner interface {
+type GroupRule interface {
 	// NextGroupChange says which group should change. It may ask for more replicas than a template allows.
-	Plan(h *History, groups Groups) GroupNeed
+	NextGroupChange(h *History, groups Groups) GroupNeed
 }
 
 // GroupNeed is the next change of a service's groups.
@@ -69,7 +69,7 @@ func (h *History) GroupReplicas(name string) int64 {
 }
 
 // baseStages are the stages that run for a base. Its size never changes, but its owner should learn that it runs out of memory.
-var baseStages = stages{floors: []floorFunc{killed, nearLimit}, remarks: []func(*draft){crashLoop}, guardrails: []guardrail{{holds: baseKept}}}
+var baseStages = stages{floors: []floorFunc{oomFloors, nearLimitFloor}, remarks: []func(*draft){reportOOMLoop}, guardrails: []guardrail{{holds: baseKept}}}
 
 // keepGroup is the decision for a service that is a group of another one.
 func keepGroup(p *Policy, h *History) Decision {
@@ -83,14 +83,14 @@ func keepGroup(p *Policy, h *History) Decision {
 
 // decideGroups is Decide for a policy with groups.
 func decideGroups(p *Policy, h *History) Decision {
-	base := &Policy{Rule: unchanged{}, Step: p.Step, Disruption: p.Disruption, Limits: p.Limits}
+	base := &Policy{Rule: keepSizeRule{}, Step: p.Step, Disruption: p.Disruption, Limits: p.Limits}
 	unpinned := *h
 	unpinned.Pins = nil
-	d := &plan{Decision: decide(base, &unpinned, &baseStages), policy: p.forPins(h), history: h}
+	d := &groupDraft{Decision: decide(base, &unpinned, &baseStages), policy: p.forPins(h), history: h}
 	d.listGroups()
 	d.findBounds()
-	d.expireAtNextPlan(p, h)
-	need := d.askPlanner()
+	d.expireAtNextOverride(p, h)
+	need := d.askRule()
 	d.applyBounds(need)
 	d.applyGuardrails()
 	d.Reasons = slices.Concat(d.held, d.Reasons)
@@ -101,9 +101,9 @@ func decideGroups(p *Policy, h *History) Decision {
 }
 
 // keepSizeRule is the rule of a base: it asks for the current size.
-type unchanged struct{}
+type keepSizeRule struct{}
 
-func (unchanged) Need(h *History) Need { return Need{Size: h.Current} }
+func (keepSizeRule) Need(h *History) Need { return Need{Size: h.Current} }
 
 // baseKept is the guardrail that holds every change of a base.
 func baseKept(_ *draft, r size.Resource) Reason {
@@ -111,20 +111,20 @@ func baseKept(_ *draft, r size.Resource) Reason {
 }
 
 // groupDraft is a Decision about groups that is being computed.
-type plan struct {
+type groupDraft struct {
 	Decision
 
 	policy  *Policy
 	history *History
 	held    []Reason // why a group does not change, or not yet
 
-	low, high int64 // the bounds on the replicas of base and groups together
-	isPlanned bool  // a pin or a minimum for certain hours asks for another total than the present one
-	isPinned  bool  // it is a pin that asks for that
+	low, high       int64 // the bounds on the replicas of base and groups together
+	followsOverride bool  // a pin or a minimum for certain hours asks for another total than the present one
+	isPinned        bool  // it is a pin that asks for that
 }
 
 // findBounds sets low and high from the policy, its minimums for certain hours, and the pins (sizes that a person has chosen).
-func (gd *plan) findBounds() {
+func (gd *groupDraft) findBounds() {
 	gd.low, gd.high = gd.policy.Min.Replicas, cmp.Or(gd.policy.Max.Replicas, size.MaxReplicas)
 	h := History{Now: gd.history.Now, Pins: gd.history.Pins, Asleep: gd.history.Asleep}
 	f := &facts{policy: gd.policy, history: &h}
@@ -133,15 +133,15 @@ func (gd *plan) findBounds() {
 	for _, floor := range append(pinned(f), minHours(f)...) {
 		if floor.Resource == size.Replicas {
 			gd.low, gd.Reasons = max(gd.low, min(floor.Amount, gd.high)), append(gd.Reasons, floor.Cause)
-			gd.isPlanned = gd.isPlanned || gd.total() < gd.low
+			gd.followsOverride = gd.followsOverride || gd.totalReplicas() < gd.low
 			gd.expireAt(floor.End)
 		}
 	}
 	if f.exactPin(size.Replicas) != nil {
-		gd.high, gd.isPlanned = gd.low, gd.total() != gd.low
+		gd.high, gd.followsOverride = gd.low, gd.totalReplicas() != gd.low
 	}
 	if pin := f.pins[size.Replicas]; pin != nil {
-		gd.isPinned = gd.isPlanned && (!pin.AtLeast || gd.total() < pin.Size.Replicas)
+		gd.isPinned = gd.followsOverride && (!pin.AtLeast || gd.totalReplicas() < pin.Size.Replicas)
 	}
 	if gd.isPinned {
 		gd.Modes = f.modesInForce()
@@ -149,7 +149,7 @@ func (gd *plan) findBounds() {
 }
 
 // listGroups lists a group for each template, and then those that still exist although their template is gone.
-func (gd *plan) listGroups() {
+func (gd *groupDraft) listGroups() {
 	var others []string
 	for name, group := range gd.history.Groups {
 		if _, ok := gd.policy.Groups.Template(name); !ok && (group.Current.Replicas > 0 || group.Asleep) {
@@ -188,7 +188,7 @@ func (h *History) LastScaling() (last time.Time) {
 
 // recommend sets the recommended size of a group to a number of replicas of its template. If the template is gone, the replicas keep their
 // CPU and memory.
-func (gd *plan) recommend(g *Group, replicas int64) {
+func (gd *groupDraft) recommend(g *Group, replicas int64) {
 	g.Recommended = g.Current
 	if t, ok := gd.policy.Groups.Template(g.Name); ok {
 		g.Recommended.CPUMillis = cmp.Or(t.CPUMillis, gd.Current.CPUMillis, g.Current.CPUMillis)
@@ -201,7 +201,7 @@ func (gd *plan) recommend(g *Group, replicas int64) {
 }
 
 // askRule asks the policy's rule which group should change, and recommends that change. No group is scaled in while replicas keep crashing.
-func (gd *plan) askPlanner() GroupNeed {
+func (gd *groupDraft) askRule() GroupNeed {
 	if gd.history.Asleep {
 		for i := range gd.Groups {
 			gd.recommend(&gd.Groups[i], 0)
@@ -210,8 +210,8 @@ func (gd *plan) askPlanner() GroupNeed {
 		return GroupNeed{}
 	}
 	need := GroupNeed{Unknown: true, Why: "its rule does not size groups"}
-	if rule, ok := gd.policy.Rule.(Planner); ok {
-		need = rule.Plan(gd.history, gd.policy.Groups)
+	if rule, ok := gd.policy.Rule.(GroupRule); ok {
+		need = rule.NextGroupChange(gd.history, gd.policy.Groups)
 	}
 	gd.Steps = append(gd.Steps, Step{Name: "groups", Text: need.Why})
 	if need.Unknown {
@@ -233,7 +233,7 @@ func (gd *plan) askPlanner() GroupNeed {
 
 // crashingUntil returns until when the base or any group counts as crashing, or the zero time. Replicas that crash use little, so
 // their usage says nothing about the load.
-func (gd *plan) crashingUntil() time.Time {
+func (gd *groupDraft) crashingUntil() time.Time {
 	end := gd.history.crashingUntil()
 	for _, group := range gd.history.Groups {
 		end = later(end, group.crashingUntil())
@@ -241,7 +241,7 @@ func (gd *plan) crashingUntil() time.Time {
 	return end
 }
 
-func (gd *plan) group(name string) *Group {
+func (gd *groupDraft) group(name string) *Group {
 	i := slices.IndexFunc(gd.Groups, func(g Group) bool { return g.Name == name })
 	if i < 0 {
 		return nil
@@ -250,7 +250,7 @@ func (gd *plan) group(name string) *Group {
 }
 
 // totalReplicas returns the recommended replicas of base and groups together.
-func (gd *plan) total() int64 {
+func (gd *groupDraft) totalReplicas() int64 {
 	total := gd.Current.Replicas
 	for _, g := range gd.Groups {
 		total += g.Recommended.Replicas
@@ -259,7 +259,7 @@ func (gd *plan) total() int64 {
 }
 
 // maxReplicas returns how many replicas a group may have. A group whose template is gone may not grow.
-func (gd *plan) room(g *Group) int64 {
+func (gd *groupDraft) maxReplicas(g *Group) int64 {
 	if t, ok := gd.policy.Groups.Template(g.Name); ok {
 		return cmp.Or(t.MaxReplicas, size.MaxReplicas)
 	}
@@ -268,7 +268,7 @@ func (gd *plan) room(g *Group) int64 {
 
 // applyBounds keeps each group within the maximum of its template, and the total within low and high. It then adds a reason for each group
 // that still changes.
-func (gd *plan) applyBounds(need GroupNeed) {
+func (gd *groupDraft) applyBounds(need GroupNeed) {
 	if gd.history.Asleep || gd.Current.Replicas == 0 {
 		return
 	}
@@ -276,7 +276,7 @@ func (gd *plan) applyBounds(need GroupNeed) {
 	var order []*Group
 	for i := range gd.Groups {
 		g := &gd.Groups[i]
-		gd.recommend(g, min(g.Recommended.Replicas, gd.room(g)))
+		gd.recommend(g, min(g.Recommended.Replicas, gd.maxReplicas(g)))
 		order = append(order, g)
 	}
 	// If the rule's change would break a bound, take that change back first. Otherwise another group would make up for it, and a replica
@@ -284,16 +284,16 @@ func (gd *plan) applyBounds(need GroupNeed) {
 	asked := gd.group(need.Group)
 	if asked != nil {
 		current, recommended := asked.Current.Replicas, asked.Recommended.Replicas
-		others := gd.total() - recommended
-		most, least := max(current, high-others), min(current, low-others, gd.room(asked))
+		others := gd.totalReplicas() - recommended
+		most, least := max(current, high-others), min(current, low-others, gd.maxReplicas(asked))
 		gd.recommend(asked, max(min(recommended, most), least))
 	}
 	// Remove what is above the maximum from the last groups, and add what is missing to the minimum to the first ones.
 	for _, g := range slices.Backward(order) {
-		gd.recommend(g, max(0, g.Recommended.Replicas-max(0, gd.total()-high)))
+		gd.recommend(g, max(0, g.Recommended.Replicas-max(0, gd.totalReplicas()-high)))
 	}
 	for _, g := range order {
-		gd.recommend(g, min(gd.room(g), g.Recommended.Replicas+max(0, low-gd.total())))
+		gd.recommend(g, min(gd.maxReplicas(g), g.Recommended.Replicas+max(0, low-gd.totalReplicas())))
 	}
 
 	for _, g := range order {
@@ -309,8 +309,8 @@ func (gd *plan) applyBounds(need GroupNeed) {
 		}
 	}
 	if asked != nil && asked.Recommended.Replicas < need.Replicas {
-		bound := fmt.Sprintf("%s in the group %s", Amount(size.Replicas, gd.room(asked)), asked.Name)
-		if asked.Recommended.Replicas < gd.room(asked) {
+		bound := fmt.Sprintf("%s in the group %s", Amount(size.Replicas, gd.maxReplicas(asked)), asked.Name)
+		if asked.Recommended.Replicas < gd.maxReplicas(asked) {
 			bound = Amount(size.Replicas, high) + " in all"
 		}
 		gd.State = StateLimited
@@ -327,7 +327,7 @@ func describeGroup(s size.Size) string {
 
 // applyGuardrails sets the target of each group. It reuses the guardrails of ordinary services that need only a number of replicas, by
 // checking each group as if it were a service.
-func (gd *plan) applyGuardrails() {
+func (gd *groupDraft) applyGuardrails() {
 	for i := range gd.Groups {
 		g := &gd.Groups[i]
 		g.Target = g.Recommended
@@ -346,15 +346,15 @@ func (gd *plan) applyGuardrails() {
 		if g.Current.Exceeds(g.Recommended) {
 			d.Recommended.Replicas = 0
 		}
-		guardrails := []guardrail{{holds: mode}, {holds: autoscaler}}
+		guardrails := []guardrail{{holds: forbiddenByMode}, {holds: autoscaler}}
 		if !gd.isPinned {
 			guardrails = slices.Insert(guardrails, 0, guardrail{holds: doubtfulPolicy})
 		}
-		if !gd.isPlanned {
-			guardrails = append(guardrails, guardrail{delays: gd.interval}, guardrail{delays: hours})
+		if !gd.followsOverride {
+			guardrails = append(guardrails, guardrail{delays: gd.waitForInterval}, guardrail{delays: outsideHours})
 		}
 		for _, guardrail := range guardrails {
-			if why, end := guardrail.ask(d, size.Replicas); why.Code != "" {
+			if why, end := guardrail.check(d, size.Replicas); why.Code != "" {
 				gd.expireAt(end)
 				gd.hold(why)
 				g.Target = g.Current
@@ -369,7 +369,7 @@ func (gd *plan) applyGuardrails() {
 	}
 }
 
-func (gd *plan) hold(why Reason) {
+func (gd *groupDraft) hold(why Reason) {
 	if !slices.Contains(gd.held, why) {
 		gd.held = append(gd.held, why)
 	}
@@ -377,7 +377,7 @@ func (gd *plan) hold(why Reason) {
 
 // waitForInterval delays a change until Groups.Interval has passed since the last change of any group. With an interval for each group, the
 // wait would be skipped whenever one group is full or empty and the rule moves on to the next.
-func (gd *plan) interval(d *draft, r size.Resource) (Reason, time.Time) {
+func (gd *groupDraft) waitForInterval(d *draft, r size.Resource) (Reason, time.Time) {
 	var last time.Time
 	for _, h := range gd.history.Groups {
 		last = later(last, h.LastScaling())
@@ -386,6 +386,6 @@ func (gd *plan) interval(d *draft, r size.Resource) (Reason, time.Time) {
 	if last.IsZero() || !gd.history.Now.Before(until) {
 		return Reason{}, time.Time{}
 	}
-	end := d.earliest(r, until)
+	end := d.earliestChange(r, until)
 	return Reason{reason.CoolDown, "its groups may change again on " + Date(end)}, end
 }

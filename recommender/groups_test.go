@@ -79,7 +79,7 @@ func TestGroupPlans(t *testing.T) {
 	}
 	crash := func(h history, ago time.Duration) {
 		for i := range 5 {
-			h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleCrash, Time: noon.Add(time.Duration(i-5)*time.Minute - ago), Replica: "a"})
+			h.Incidents = append(h.Incidents, recommender.Incident{Kind: recommender.IncidentCrash, Time: noon.Add(time.Duration(i-5)*time.Minute - ago), Replica: "a"})
 		}
 	}
 	for name, test := range map[string]struct {

@@ -22,24 +22,24 @@ type guardrail struct {
 	delays func(d *draft, r size.Resource) (why Reason, end time.Time) // for a wait that time alone ends
 
 	// These say which changes the guardrail does not hold back.
-	passesRescue bool // an urgent and lasting raise, such as after an OOM kill
-	passesSurge  bool // temporary CPU for a surge of load, and its return
-	passesPlan   bool // what a pin or a minimum asks for
+	exemptsRescue   bool // an urgent and lasting raise, such as after an OOM kill
+	exemptsSurge    bool // temporary CPU for a surge of load, and its return
+	exemptsOverride bool // what a pin or a minimum asks for
 }
 
 // exempts reports whether the recommended change of a resource is exempt from the guardrail.
-func (g guardrail) passes(d *draft, r size.Resource) bool {
+func (g guardrail) exempts(d *draft, r size.Resource) bool {
 	switch {
-	case g.passesRescue && d.isRescue(r):
+	case g.exemptsRescue && d.isRescue(r):
 		return true
-	case g.passesSurge && d.isSurge(r):
+	case g.exemptsSurge && d.isSurge(r):
 		return true
 	default:
-		return g.passesPlan && d.isPlanned(r)
+		return g.exemptsOverride && d.followsOverride(r)
 	}
 }
 
-func (g guardrail) ask(d *draft, r size.Resource) (why Reason, end time.Time) {
+func (g guardrail) check(d *draft, r size.Resource) (why Reason, end time.Time) {
 	if g.delays != nil {
 		return g.delays(d, r)
 	}
@@ -51,10 +51,10 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 	target := d.Recommended
 	for _, r := range size.Resources {
 		for _, guardrail := range guardrails {
-			if !d.changes(r) || guardrail.passes(d, r) {
+			if !d.changes(r) || guardrail.exempts(d, r) {
 				continue
 			}
-			if why, end := guardrail.ask(d, r); why.Code != "" {
+			if why, end := guardrail.check(d, r); why.Code != "" {
 				d.addHold(r, why)
 				for _, held := range d.policy.movingWith(r) {
 					target.Set(held, d.Current.Get(held))
@@ -68,12 +68,12 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			}
 		}
 	}
-	target = d.withinRange(target)
-	d.Target = d.largestChange(target)
+	target = d.holdForMemoryPerCore(target)
+	d.Target = d.limitToMaxChange(target)
 	d.TargetLimits = d.limitsFor(d.Target)
 	if d.Target != target {
 		why := Reason{reason.LargestChange, "the policy allows a part of the change at once; " +
-			"if it is applied on " + Date(d.history.Now) + ", the next may follow on " + Date(d.nextPart(target))}
+			"if it is applied on " + Date(d.history.Now) + ", the next may follow on " + Date(d.nextPartTime(target))}
 		d.held = append(d.held, why)
 		for _, r := range size.Resources {
 			if has := d.Current.Get(r); d.Target.Get(r) == has && target.Get(r) != has { // The next size changes only the other resource.
@@ -137,7 +137,7 @@ func neededMemory(d *draft, r size.Resource) Reason {
 
 // forbiddenByMode holds a change that the policy's mode for the resource forbids. A pin overrules a mode that only the service's team has
 // set.
-func mode(d *draft, r size.Resource) Reason {
+func forbiddenByMode(d *draft, r size.Resource) Reason {
 	if d.changeOverrulesTeam(r) && d.forbiddingMode(d.policy.Central, r) == "" {
 		return Reason{}
 	}
@@ -150,7 +150,7 @@ func mode(d *draft, r size.Resource) Reason {
 // forbiddingMode returns the code of a policy's mode if that forbids the recommended change of a resource, or else "".
 func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 	switch mode := p.Modes.Of(r); {
-	case r == size.CPU && d.returnsLoan(): // Returning temporary CPU only ends a change of Tidemark's, so it is no scale-down.
+	case r == size.CPU && d.returnsTemporaryCPU(): // Returning temporary CPU only ends a change of Tidemark's, so it is no scale-down.
 		return ""
 	case mode == ModeOff:
 		return reason.Off
@@ -159,11 +159,11 @@ func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 	case mode != ModeUpOnly, d.raises(r):
 		return ""
 	// What is left is a scale-down under up-only. Three kinds of revert to an earlier size are allowed even so.
-	case d.endsPlan(r) && d.hasMinimumEnded(r): // Otherwise a team could never take back a mistaken minimum.
+	case d.isReverting(r) && d.hasTeamMinimumEnded(r): // Otherwise a team could never take back a mistaken minimum.
 		return ""
-	case d.endsPlan(r) && d.endCode(r) == reason.RolledBack: // Otherwise the raises for a bad release would outlast it.
+	case d.isReverting(r) && d.endCode(r) == reason.RolledBack: // Otherwise the raises for a bad release would outlast it.
 		return ""
-	case p.ModeMessages[r] != "" && d.endsPlan(r): // Nobody chose the mode, and each pin would otherwise stay for good.
+	case p.ModeMessages[r] != "" && d.isReverting(r): // Nobody chose the mode, and each pin would otherwise stay for good.
 		return ""
 	default:
 		return reason.UpOnly
@@ -176,14 +176,14 @@ func coolDown(d *draft, r size.Resource) (Reason, time.Time) {
 	if !d.history.Now.Before(until) {
 		return Reason{}, time.Time{}
 	}
-	end := d.earliest(r, until)
+	end := d.earliestChange(r, until)
 	return Reason{reason.CoolDown, fmt.Sprintf("%s may change again on %s", r, Date(end))}, end
 }
 
 // coolDownEnd returns when a cool-down of the given length ends for a resource, or the zero time if it has none. Resizes for a pin or a
 // minimum start no cool-down.
 func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
-	lastResize := func(r size.Resource) time.Time { return lastOf(f.history.unplannedResizes(r)) }
+	lastResize := func(r size.Resource) time.Time { return lastOf(f.history.resizesWithoutOverrides(r)) }
 	last := lastResize(r)
 	if r != size.Replicas && !f.followsLoad(size.CPU) && !f.followsLoad(size.Memory) {
 		// A change of either CPU or memory may restart the service, so the two share one cool-down.
@@ -201,21 +201,21 @@ func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 }
 
 // outsideHours delays a scale-down until the hours at which the policy allows one.
-func hours(d *draft, r size.Resource) (Reason, time.Time) {
+func outsideHours(d *draft, r size.Resource) (Reason, time.Time) {
 	allowed := slices.ContainsFunc(d.policy.LowerHours, func(h Hours) bool { return h.Contain(d.history.Now) })
 	isRestricted := len(d.policy.LowerHours) > 0 && !allowed
 	if !isRestricted || d.raises(r) {
 		return Reason{}, time.Time{}
 	}
-	end := d.earliest(r, d.history.Now)
+	end := d.earliestChange(r, d.history.Now)
 	return Reason{reason.OutsideHours, fmt.Sprintf("the policy allows a scale-down of %s only at certain hours, next on %s", r, Date(end))}, end
 }
 
 // earliestChange returns the first full minute from t on at which both the cool-down and the policy's hours allow the recommended change.
 // Messages name this time. If each guardrail named its own end, the other one might still hold the change then.
-func (d *draft) earliest(r size.Resource, t time.Time) time.Time {
+func (d *draft) earliestChange(r size.Resource, t time.Time) time.Time {
 	switch {
-	case d.isUrgent(r), d.isPlanned(r):
+	case d.isUrgent(r), d.followsOverride(r):
 		return nextMinute(t)
 	case d.raises(r):
 		return nextMinute(later(t, d.coolDownEnd(r, d.policy.CoolDown.Up)))
@@ -240,11 +240,11 @@ func (f *facts) earliestScaleDown(r size.Resource, t time.Time) time.Time {
 func nextMinute(t time.Time) time.Time { return t.Add(time.Minute - 1).Truncate(time.Minute) }
 
 // nextPartTime returns when a change that is made in parts continues, if the target is applied now.
-func (d *draft) nextPart(whole size.Size) time.Time {
+func (d *draft) nextPartTime(whole size.Size) time.Time {
 	var times []time.Time
 	for _, r := range size.Resources {
 		if d.Target.Get(r) != whole.Get(r) {
-			times = append(times, d.earliest(r, d.history.Now.Add(byDirection(d, r, d.policy.CoolDown))))
+			times = append(times, d.earliestChange(r, d.history.Now.Add(byDirection(d, r, d.policy.CoolDown))))
 		}
 	}
 	return slices.MinFunc(times, time.Time.Compare)
@@ -267,13 +267,13 @@ func byDirection[T any](d *draft, r size.Resource, values Directions[T]) T {
 
 // limitToMaxChange returns as much of the change to the target as Policy.MaxChange allows at once. One step is always allowed, or else a
 // small service could never change. Urgent raises, temporary CPU and the changes for a pin or a minimum are not limited.
-func (d *draft) largestChange(target size.Size) size.Size {
-	goal, near := target, span{}
+func (d *draft) limitToMaxChange(target size.Size) size.Size {
+	goal, near := target, sizeRange{}
 	for _, r := range size.Resources {
 		current, wanted := d.Current.Get(r), target.Get(r)
 		lower, higher := d.policy.neighbours(r, current)
 		switch share := byDirection(d, r, d.policy.MaxChange); {
-		case share == 0, current == 0, d.isUrgent(r), d.isSurge(r), d.isPlanned(r):
+		case share == 0, current == 0, d.isUrgent(r), d.isSurge(r), d.followsOverride(r):
 		case wanted > current:
 			goal.Set(r, min(wanted, max(higher, int64(float64(current)*(1+share)))))
 		case wanted < current:
@@ -288,7 +288,7 @@ func (d *draft) largestChange(target size.Size) size.Size {
 	}
 	// If the policy couples CPU and memory, no allowed size may lie between the current one and the goal. Then take the next size that
 	// covers the goal, or else make the whole change.
-	for _, within := range []span{near, d.policy.bounds()} {
+	for _, within := range []sizeRange{near, d.policy.bounds()} {
 		part := d.policy.fit(goal, d.Current, within)
 		part.Replicas = goal.Replicas
 		if part.CPUMillis != d.Current.CPUMillis || part.MemoryBytes != d.Current.MemoryBytes {

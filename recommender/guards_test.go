@@ -51,9 +51,9 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		target, recommended size.Size // the second only if that is the point
 		code                string
 	}{
-		"killed":         {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 1) }, target: has(4, 10, 2)},
+		"oomFloors":      {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 1) }, target: has(4, 10, 2)},
 		"doubtfulPolicy": {policy: policy{Remarks: teamsTypo}, happens: func(history) {}, target: usual, code: "TEAM_SETTING_INVALID"},
-		"nearLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), happens: func(h history) {
+		"nearLimitFloor": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), happens: func(h history) {
 			guaranteed(h).NearLimit = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
 		}},
 		"limitAbovePeak": {
@@ -63,29 +63,29 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 				h.Changes[0].Limits = h.Limits
 			},
 		},
-		"unlikelyLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), code: "UNLIKELY_LIMIT", happens: func(h history) {
+		"reportUnlikelyLimit": {policy: policy{Rule: fixed(usual)}, target: has(4, 10, 2), code: "UNLIKELY_LIMIT", happens: func(h history) {
 			kills(guaranteed(h), 64*gib, 1)
-			h.OffersKnown = true
+			h.TargetLimitsKnown = true
 		}},
 		"rolledBack": {policy: policy{Rule: fixed(usual)}, target: usual, code: "ROLLED_BACK", happens: func(h history) {
 			kills(h, 8*gib, 1)
 			rollBack(h, h.Signals[0].Time.Add(-time.Minute), 8*gib)
 		}},
-		"fewBusyPods": {policy: policy{Rule: fixed(has(4, 8, 14))}, target: has(4, 8, 14), code: "FEW_BUSY_PODS", happens: func(h history) {
+		"reportFewBusyPods": {policy: policy{Rule: fixed(has(4, 8, 14))}, target: has(4, 8, 14), code: "FEW_BUSY_PODS", happens: func(h history) {
 			*h = *steady(has(4, 8, 14), 450, 2*gib)
 			h.Pods.OnePerNode = true
 			for i := range h.Usage {
 				h.Usage[i].CPUTotalMillis = 2*450 + 12*20
 			}
 		}},
-		"changeNotApplied": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CHANGE_NOT_APPLIED", happens: func(h history) {
+		"reportChangeNotApplied": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CHANGE_NOT_APPLIED", happens: func(h history) {
 			resized(h, has(4, 6, 2), sizes{5 * hour: usual})
 			kills(h, 6*gib, 1)
 		}},
-		"crashLoop":  {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 3) }, target: has(4, 10, 2), code: "CRASH_LOOP"},
-		"capMemory":  {happens: func(h history) { *h = *steady(usual, 4000, 15*gib/2); h.Limits.Known = true }, target: usual},
-		"memoryUsed": {policy: policy{Rule: fixed(has(4, 1, 2))}, target: has(4, 3, 2)},
-		"oomCap": {policy: policy{Rule: fixed(has(4, 64, 2))}, target: has(4, 64, 2), code: "OOM_CAP", happens: func(h history) {
+		"reportOOMLoop": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 3) }, target: has(4, 10, 2), code: "CRASH_LOOP"},
+		"capMemory":     {happens: func(h history) { *h = *steady(usual, 4000, 15*gib/2); h.Limits.Known = true }, target: usual},
+		"memoryUsed":    {policy: policy{Rule: fixed(has(4, 1, 2))}, target: has(4, 3, 2)},
+		"reportOOMCap": {policy: policy{Rule: fixed(has(4, 64, 2))}, target: has(4, 64, 2), code: "OOM_CAP", happens: func(h history) {
 			resized(h, usual, sizes{50 * minute: has(4, 10, 2), 40 * minute: has(4, 20, 2), 30 * minute: has(4, 40, 2), 20 * minute: has(4, 64, 2)})
 			for i, change := range guaranteed(h).Changes {
 				h.Signals = append(h.Signals, recommender.Signal{Time: noon.Add(time.Duration(10*i-51) * minute), Kill: true, MemoryBytes: change.Size.MemoryBytes})
@@ -98,8 +98,8 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			}
 		}},
 		"cpuAtLimit": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { throttle(h, 1, 400) }, target: has(8, 8, 2)},
-		"surge": {policy: policy{Rule: fixed(usual)}, target: has(8, 8, 2), happens: func(h history) {
-			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleThrottled, Time: noon, CPUMillis: 4000}}
+		"surgeFloors": {policy: policy{Rule: fixed(usual)}, target: has(8, 8, 2), happens: func(h history) {
+			h.Incidents = []recommender.Incident{{Kind: recommender.IncidentThrottled, Time: noon, CPUMillis: 4000}}
 		}},
 		"beyondSurgeCap": {policy: policy{Rule: fixed(usual)}, target: has(40, 8, 2), happens: func(h history) {
 			resized(h, usual, sizes{2 * hour: has(32, 8, 2)})
@@ -107,7 +107,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			h.Changes[1].LastingCPU = cpu(4000, 4000)
 		}},
 		"replicasUsed": {policy: policy{Rule: fixed(has(1, 8, 1))}, target: has(1, 8, 2)},
-		"beforeSurge": {policy: policy{Rule: fixed(has(2, 8, 2))}, target: usual, happens: func(h history) {
+		"lastingCPUFloor": {policy: policy{Rule: fixed(has(2, 8, 2))}, target: usual, happens: func(h history) {
 			resized(h, usual, sizes{2 * hour: has(8, 8, 2)})
 			h.Changes[1].LastingCPU = cpu(4000, 0)
 		}},
@@ -118,27 +118,27 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			h.Usage[len(h.Usage)-12].ThrottledSeconds = 300
 		}},
 		"cpuStarved": {policy: policy{Rule: fixed(usual)}, target: has(8, 8, 2), happens: func(h history) {
-			h.Trouble, h.Pods.SlowCPUResize = []recommender.Trouble{{Kind: recommender.TroubleStarved, Time: noon, CPUMillis: 4000}}, true
+			h.Incidents, h.Pods.SlowCPUResize = []recommender.Incident{{Kind: recommender.IncidentStarved, Time: noon, CPUMillis: 4000}}, true
 		}},
 		"raisedByOwner": {policy: policy{Rule: fixed(has(2, 4, 2))}, target: usual, happens: func(h history) {
 			resized(h, has(2, 4, 2), sizes{7 * day: usual})
 			h.Changes[1].Origin = recommender.OriginOwner
 		}},
-		"unhealthy": {policy: policy{Rule: fixed(has(2, 8, 1))}, target: usual, happens: func(h history) {
-			h.Trouble = []recommender.Trouble{{Time: noon.Add(-5 * minute)}, {Time: noon}}
+		"holdWhileUnhealthy": {policy: policy{Rule: fixed(has(2, 8, 1))}, target: usual, happens: func(h history) {
+			h.Incidents = []recommender.Incident{{Time: noon.Add(-5 * minute)}, {Time: noon}}
 		}},
-		"cpuPeak": {policy: policy{Rule: fixed(has(1, 8, 2))}, target: has(1.5, 8, 2), happens: func(h history) {
+		"cpuPeakFloor": {policy: policy{Rule: fixed(has(1, 8, 2))}, target: has(1.5, 8, 2), happens: func(h history) {
 			guaranteed(h).Usage[10].CPUPeakMillis, h.Usage[500].CPUPeakMillis = 3000, 3000
 		}},
 		"memoryProbation": {policy: policy{Rule: fixed(usual)}, target: has(4, 16, 2), code: "SCALE_DOWN_REVERTED", happens: func(h history) {
 			resized(h, has(4, 16, 2), sizes{5 * hour: usual})
 			kills(h, 8*gib, 1)
 		}},
-		"evicted": {policy: policy{Rule: fixed(usual)}, target: has(4, 12, 2), happens: func(h history) {
-			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleEviction, Time: noon, MemoryBytes: 12 * gib}}
+		"evictionFloor": {policy: policy{Rule: fixed(usual)}, target: has(4, 12, 2), happens: func(h history) {
+			h.Incidents = []recommender.Incident{{Kind: recommender.IncidentEviction, Time: noon, MemoryBytes: 12 * gib}}
 		}},
-		"thrashing": {policy: policy{Rule: fixed(usual)}, target: has(4, 12, 2), happens: func(h history) {
-			guaranteed(h).Trouble = []recommender.Trouble{{Kind: recommender.TroubleThrashing, Time: noon, MemoryBytes: 8 * gib}}
+		"thrashingFloor": {policy: policy{Rule: fixed(usual)}, target: has(4, 12, 2), happens: func(h history) {
+			guaranteed(h).Incidents = []recommender.Incident{{Kind: recommender.IncidentThrashing, Time: noon, MemoryBytes: 8 * gib}}
 		}},
 		"cpuProbation": {policy: policy{Rule: fixed(usual)}, target: has(16, 8, 2), happens: func(h history) {
 			resized(h, has(16, 8, 2), sizes{5 * hour: usual})
@@ -154,7 +154,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			h.Pods = recommender.Pods{Known: true, Engine: "Redis"}
 		}},
 		"directReads": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "DIRECT_READS", happens: func(h history) {
-			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleDirectReads, Time: noon}}
+			h.Incidents = []recommender.Incident{{Kind: recommender.IncidentDirectReads, Time: noon}}
 		}},
 		"reservedByInit": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) {
 			h.Pods.Reserved[size.Memory] = recommender.Reservation{InitContainer: "restore", Amount: 6 * gib}
@@ -162,16 +162,16 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"placeholder":    {policy: policy{Rule: fixed(has(2, 3, 2))}, target: usual, happens: func(h history) { makePlaceholder(h) }},
 		"sidecarLimits":  {policy: policy{Rule: fixed(has(2, 3, 2)), UnnamedSidecar: "envoy"}, target: usual, happens: func(h history) { guaranteed(h) }},
 		"copiedTemplate": {policy: policy{Rule: fixed(has(2, 3, 2))}, target: usual, happens: func(h history) { h.Pods.CopiedTo = "web-primary" }},
-		"uselessRefusals": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "SETTING_TOO_SMALL", happens: func(h history) {
+		"settingTooSmall": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "SETTING_TOO_SMALL", happens: func(h history) {
 			h.Settings = []recommender.Setting{{LastSeen: noon, Bytes: gib, Mode: recommender.SettingFixed}}
 			h.Signals = []recommender.Signal{{Time: noon, MemoryBytes: 8 * gib}}
 		}},
-		"pastTrouble": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "REPEATED_CRASHES", happens: func(h history) {
-			h.Trouble = []recommender.Trouble{{Time: noon.Add(-2 * day)}, {Time: noon.Add(-day)}}
+		"holdAfterIncidents": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "REPEATED_CRASHES", happens: func(h history) {
+			h.Incidents = []recommender.Incident{{Time: noon.Add(-2 * day)}, {Time: noon.Add(-day)}}
 		}},
-		"thrashedAt": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) {
+		"pastThrashingFloor": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) {
 			resized(h, has(4, 5, 2), sizes{15 * day: usual})
-			h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleThrashing, Time: noon.Add(-16 * day), MemoryBytes: 5 * gib}}
+			h.Incidents = []recommender.Incident{{Kind: recommender.IncidentThrashing, Time: noon.Add(-16 * day), MemoryBytes: 5 * gib}}
 		}},
 		"pageCache":    {policy: policy{Rule: fixed(has(4, 3, 2))}, target: has(4, 6, 2), happens: func(h history) { cache(h, 3*gib) }},
 		"unknownCache": {policy: policy{Rule: fixed(has(4, 3, 2))}, target: usual, code: "MISSING_DATA", happens: func(h history) { h.Pods.Stateful = true }},
@@ -181,8 +181,8 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 				h.Settings = []recommender.Setting{{LastSeen: noon, Mode: recommender.SettingFollows, ReadAtStart: true}}
 			},
 		},
-		"crashing": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CRASHING", happens: func(h history) {
-			h.Trouble = []recommender.Trouble{{Time: noon.Add(-9 * minute)}, {Time: noon.Add(-5 * minute)}, {Time: noon}}
+		"reportCrashes": {policy: policy{Rule: fixed(usual)}, target: usual, code: "CRASHING", happens: func(h history) {
+			h.Incidents = []recommender.Incident{{Time: noon.Add(-9 * minute)}, {Time: noon.Add(-5 * minute)}, {Time: noon}}
 		}},
 		"unsizedResources": {policy: policy{Rule: fixed(usual)}, target: usual, code: "INIT_CONTAINER_FAILS", happens: func(h history) { h.Pods.FailingInit = "restore" }},
 		"autoscaledSize": {
@@ -206,21 +206,21 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		},
 		"newService": {policy: policy{Rule: fixed(has(2, 4, 2))}, happens: func(h history) { h.Usage = h.Since(noon.Add(-2 * day)) }, target: has(2, 8, 2)},
 		"barelySeen": {policy: policy{Rule: fixed(has(2, 4, 2))}, happens: func(h history) { h.Pods.BriefRuns = true }, target: usual},
-		"asleep": {policy: policy{Rule: fixed(usual)}, target: has(4, 8, 0), recommended: has(4, 8, 0), happens: func(h history) {
+		"keepAsleep": {policy: policy{Rule: fixed(usual)}, target: has(4, 8, 0), recommended: has(4, 8, 0), happens: func(h history) {
 			resized(h, usual, sizes{minute: has(4, 8, 0)})
 			h.Asleep = true
 		}},
 
-		"unknownSize":  {policy: policy{Rule: fixed(usual)}, happens: func(h history) { resized(h, has(0, 8, 2), nil) }, target: has(0, 8, 2)},
-		"neededMemory": {policy: policy{Rule: fixed(usual), Max: has(0, 4, 0)}, target: usual},
-		"unknownUsage": {policy: policy{Max: has(2, 0, 0)}, happens: func(h history) { h.Usage = nil }, target: usual},
-		"mode":         {policy: policy{Rule: fixed(has(2, 8, 2)), Modes: recommender.Modes{CPU: recommender.ModeUpOnly}}, target: usual},
+		"unknownSize":     {policy: policy{Rule: fixed(usual)}, happens: func(h history) { resized(h, has(0, 8, 2), nil) }, target: has(0, 8, 2)},
+		"neededMemory":    {policy: policy{Rule: fixed(usual), Max: has(0, 4, 0)}, target: usual},
+		"unknownUsage":    {policy: policy{Max: has(2, 0, 0)}, happens: func(h history) { h.Usage = nil }, target: usual},
+		"forbiddenByMode": {policy: policy{Rule: fixed(has(2, 8, 2)), Modes: recommender.Modes{CPU: recommender.ModeUpOnly}}, target: usual},
 		"autoscaler": {
 			policy: policy{Rule: fixed(has(6, 12, 5))}, target: has(4, 12, 2),
 			happens: func(h history) { h.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true, ByMemory: true} },
 		},
-		"unlikelyUse":   {happens: func(h history) { *h = *steady(usual, 1_000_000, 15*gib/2) }, target: usual},
-		"unlikelyKills": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 9) }, target: usual},
+		"implausibleUsage": {happens: func(h history) { *h = *steady(usual, 1_000_000, 15*gib/2) }, target: usual},
+		"unlikelyKills":    {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 9) }, target: usual},
 		"tooManyRaises": {policy: policy{Rule: fixed(has(8, 8, 2))}, target: usual, happens: func(h history) {
 			resized(h, has(1, 8, 2), sizes{9 * hour: has(2, 8, 2), 6 * hour: has(3, 8, 2), 3 * hour: usual})
 		}},
@@ -235,7 +235,7 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 		"planAhead": {
 			policy: policy{Rule: fixed(has(2, 8, 2)), MinHours: []recommender.Minimum{{Hours: daily(13, 18), Size: has(4, 0, 0)}}}, target: usual,
 		},
-		"hours": {policy: policy{Rule: fixed(has(2, 8, 2)), LowerHours: []recommender.Hours{{Days: [7]bool{true}, To: hour, Zone: time.UTC}}}, target: usual},
+		"outsideHours": {policy: policy{Rule: fixed(has(2, 8, 2)), LowerHours: []recommender.Hours{{Days: [7]bool{true}, To: hour, Zone: time.UTC}}}, target: usual},
 	}
 	require.ElementsMatch(t, recommender.Guards(), slices.Collect(maps.Keys(cases)))
 	for guard, test := range cases {

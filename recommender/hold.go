@@ -52,7 +52,7 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 	if p.coupled() && !covers(d.Target, d.Current) {
 		if !d.IsRescue() {
 			target.CPUMillis, target.MemoryBytes = d.Current.CPUMillis, d.Current.MemoryBytes
-		} else if pair := p.fit(target, d.Current, p.withRoomFor(d.Current).bounds()); covers(pair, target) {
+		} else if pair := p.fit(target, d.Current, p.withSoftMaxRaisedTo(d.Current).bounds()); covers(pair, target) {
 			target.CPUMillis, target.MemoryBytes = pair.CPUMillis, pair.MemoryBytes
 		}
 	}
@@ -64,7 +64,7 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 	}
 	d.Target, d.TargetLimits.CPUMillis = target, max(d.TargetLimits.CPUMillis, d.CurrentLimits.CPUMillis)
 	d.Lasting.Target = d.Lasting.Target.atLeast(d.Lasting.Current)
-	d.keepInPlace()
+	d.forbidRestartForTemporaryCPU()
 	if d.IsUrgent() { // The urgent raise stays the main reason.
 		d.Reasons = append(d.Reasons, why)
 		return
@@ -93,7 +93,7 @@ func (d *Decision) holdBack(r size.Resource, why Reason, end time.Time) {
 
 // skipsBrake reports whether the target's change of a resource does not count against the server's brake.
 func (d *Decision) skipsBrake(r size.Resource) bool {
-	return d.Adjustment(r).Temporary || reason.IsPlanned(d.Adjustment(r).Cause)
+	return d.Adjustment(r).Temporary || reason.IsOverride(d.Adjustment(r).Cause)
 }
 
 // NeedsBrake reports whether the target takes something away that counts against the server's brake. A temporary change does not count, and
@@ -125,7 +125,7 @@ func (d *Decision) Brake(p *Policy, why Reason) {
 	if before.skipsBrake(size.CPU) {
 		d.Lasting = before.Lasting
 	}
-	d.keepInPlace()
+	d.forbidRestartForTemporaryCPU()
 }
 
 // Adjustment describes how the target changes a resource. It is zero if the target leaves the resource as it is.

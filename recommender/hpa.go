@@ -116,7 +116,7 @@ func autoscaledSize(f *facts) (floors []Floor) {
 		}
 		floors = append(floors, f.aboveAverageValue(r))
 		if a.scalesBy(r) {
-			floors = append(floors, f.forUtilization(r))
+			floors = append(floors, f.floorForUtilization(r))
 		}
 	}
 	return floors
@@ -124,7 +124,7 @@ func autoscaledSize(f *facts) (floors []Floor) {
 
 // floorForUtilization returns the floor for a request whose utilization decides the replicas. If no replay is possible, the floor keeps the
 // request as it is.
-func (f *facts) forUtilization(r size.Resource) Floor {
+func (f *facts) floorForUtilization(r size.Resource) Floor {
 	h := f.history
 	if lacking := h.whyNoReplay(r); lacking != "" {
 		message := fmt.Sprintf("the autoscaler %.80q scales on its %s utilization, and %s", h.Autoscaler.Name, r, lacking)
@@ -226,12 +226,12 @@ func (d *draft) suitsAutoscaler(r size.Resource) bool {
 		if f.Urgent || !d.asksForMore(f) {
 			return false
 		}
-		return f.Cause.Code == reason.Autoscaled || reason.IsPlanned(f.Cause.Code) || h.Current.Replicas <= h.Autoscaler.MinReplicas
+		return f.Cause.Code == reason.Autoscaled || reason.IsOverride(f.Cause.Code) || h.Current.Replicas <= h.Autoscaler.MinReplicas
 	}) != nil
 }
 
 // atMaximumGrace is how long a service has to be at its autoscaler's maximum before it needs a person's attention.
-const sittingTime = 30 * time.Minute
+const atMaximumGrace = 30 * time.Minute
 
 // atAutoscalersMaximum adds the reason AT_MAX_REPLICAS if the autoscaler has had no replica left to add for atMaximumGrace. The message
 // names the metric that asks for more.
@@ -242,7 +242,7 @@ func atAutoscalersMaximum(d *draft) {
 		return
 	}
 	since := h.replicasSince()
-	if due := since.Add(sittingTime); h.Now.Before(due) {
+	if due := since.Add(atMaximumGrace); h.Now.Before(due) {
 		d.expireAt(due)
 		return
 	}

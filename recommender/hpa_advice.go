@@ -41,8 +41,8 @@ type adviser struct {
 	*facts
 	*replay
 
-	room    room  // what the request under an edited autoscaler has to keep to
-	present trial // the autoscaler and the request after the advice so far
+	bounds  requestBounds // what the request under an edited autoscaler has to keep to
+	present trial         // the autoscaler and the request after the advice so far
 	advice  []OwnerAdvice
 }
 
@@ -53,7 +53,7 @@ func (f *facts) autoscalerAdvice(d *Decision) []OwnerAdvice {
 		return nil
 	}
 	recorded := f.replay()
-	if recorded == nil || len(recorded.rises) < int(adviceAfter/SlotLength) {
+	if recorded == nil || len(recorded.slotPeaks) < int(adviceAfter/SlotLength) {
 		return nil
 	}
 	// The replay assumes that the recommended memory has been applied. Otherwise the memory that the recommendation frees would count as
@@ -61,8 +61,8 @@ func (f *facts) autoscalerAdvice(d *Decision) []OwnerAdvice {
 	sized := *recorded
 	sized.podMemory += float64(cmp.Or(d.Provisional.MemoryBytes, d.Recommended.MemoryBytes) - f.expectedMemory())
 	owners := f.ownersTrial(&sized)
-	bounds := owners.roomFor(adviceMargins, owners.shortSlots(len(recorded.rises)))
-	ad := adviser{facts: f, replay: &sized, room: bounds, present: sized.try(a, d.expectedCPU())}
+	bounds := owners.boundsFor(adviceMargins, owners.shortSlots(len(recorded.slotPeaks)))
+	ad := adviser{facts: f, replay: &sized, bounds: bounds, present: sized.try(a, d.expectedCPU())}
 	if !ad.adviseTarget() {
 		ad.adviseValue()
 	}
@@ -88,13 +88,13 @@ func (f *facts) mayAdviseAutoscaler(d *Decision) bool {
 
 // bestTrial returns the trial with the request that Tidemark would choose under a changed autoscaler, and whether any request is within the
 // bounds. If the best request is too close to the present one for the policy to resize, the trial keeps the present one.
-func (ad *adviser) best(changed *Autoscaler) (trial, bool) {
-	least := min(ad.lastingRule.Size.CPUMillis, int64(ad.present.request))
+func (ad *adviser) bestTrial(changed *Autoscaler) (trial, bool) {
+	least := min(ad.lastingRuleNeed.Size.CPUMillis, int64(ad.present.request))
 	if !changed.CPU.hasPercent() {
 		value := threshold(changed.CPU, 0, 0, ad.ownShare) * ad.ownShare
 		least = max(least, int64(valueHeadroom*value))
 	}
-	best, found := ad.cheapest(changed, &ad.room, least, int64(ad.room.before.request), ad.policy)
+	best, found := ad.cheapest(changed, &ad.bounds, least, int64(ad.bounds.owners.request), ad.policy)
 	wouldFollowLoad := !changed.CPU.hasPercent() && ad.followsUnderAverageValue()
 	isTooSmallAStep := best.request < ad.present.request && best.request > (1-ad.policy.MinChange.Down)*ad.present.request
 	if found && isTooSmallAStep && !wouldFollowLoad {
@@ -105,8 +105,8 @@ func (ad *adviser) best(changed *Autoscaler) (trial, bool) {
 
 // addIfWorthwhile adds a piece of advice if the changed autoscaler frees enough, and reports whether it has. The sentence of the advice
 // begins with change, which describes the edit, and ends with the drawback that describeDrawback returns.
-func (ad *adviser) offer(changed *Autoscaler, advice OwnerAdvice, change string, describeDrawback func(*trial) string) bool {
-	edited, found := ad.best(changed)
+func (ad *adviser) addIfWorthwhile(changed *Autoscaler, advice OwnerAdvice, change string, describeDrawback func(*trial) string) bool {
+	edited, found := ad.bestTrial(changed)
 	if !found {
 		return false
 	}
@@ -168,7 +168,7 @@ func (ad *adviser) adviseTarget() bool {
 		advice := OwnerAdvice{Kind: AdviceTarget, Setting: "averageUtilization", Present: *target, Advised: percent}
 		change := fmt.Sprintf("A CPU target of %d %% instead of %d %%", percent, *target)
 		*target = percent
-		if ad.offer(changed, advice, change, ad.describePeaks) {
+		if ad.addIfWorthwhile(changed, advice, change, ad.describePeaks) {
 			return true
 		}
 	}
@@ -189,7 +189,7 @@ func (ad *adviser) adviseValue() {
 		changed.CPU = AutoscalerTargets{OwnValue: value}
 	}
 	change := fmt.Sprintf("An averageValue of %s instead of %d %% of the CPU request", size.FormatCPU(value), percent)
-	ad.offer(changed, advice, change, ad.describePeaks)
+	ad.addIfWorthwhile(changed, advice, change, ad.describePeaks)
 }
 
 // roundValue rounds millicores up to two significant digits, so that the advice does not drift with a sidecar's request.
@@ -206,7 +206,7 @@ func (ad *adviser) adviseMinimum() {
 		return
 	}
 	changed.MinReplicas = advised
-	ad.offer(changed, OwnerAdvice{Kind: AdviceMinimum, Setting: "minReplicas", Present: present, Advised: advised},
+	ad.addIfWorthwhile(changed, OwnerAdvice{Kind: AdviceMinimum, Setting: "minReplicas", Present: present, Advised: advised},
 		fmt.Sprintf("A minimum of %d replicas instead of %d", advised, present),
 		func(*trial) string {
 			return fmt.Sprintf("in quiet hours the loss of one would take %.0f %% of its capacity instead of %.0f %%", 100/float64(advised), 100/float64(present))

@@ -17,25 +17,25 @@ import (
 
 // load is the CPU that the replicas used together in one slot.
 type load struct {
-	usual    float64 // millicores, in a typical minute
-	peak     float64 // millicores, in the busiest minute
-	replicas float64 // how many replicas shared the load
-	least    float64 // the replicas that a metric other than CPU must have asked for, or 0
+	usual               float64 // millicores, in a typical minute
+	peak                float64 // millicores, in the busiest minute
+	replicas            float64 // how many replicas shared the load
+	otherMetricReplicas float64 // the replicas that a metric other than CPU must have asked for, or 0
 }
 
 // slotPeak holds what is needed to tell whether the replicas would have run short of CPU in one slot. A peak is over before the autoscaler
 // reacts, so the replicas that were there for the base load have to serve it.
-type rise struct {
-	from    float32 // the usual load of this slot or of the one before, whichever is lower
-	ownPeak float32 // the peak load of this container alone
-	least   float32 // as in load
+type slotPeak struct {
+	baseLoad            float32 // the usual load of this slot or of the one before, whichever is lower
+	ownPeak             float32 // the peak load of this container alone
+	otherMetricReplicas float32 // as in load
 }
 
 // replay is the recorded load of a service, and the facts about its pods.
 type replay struct {
-	rises   []rise // one for each slot
-	samples []load // the loads of some of the slots, from which means are computed
-	highest load   // the load with the highest peak
+	slotPeaks []slotPeak // one for each slot
+	samples   []load     // the loads of some of the slots, from which means are computed
+	highest   load       // the load with the highest peak
 
 	quietest, busiest load    // the lowest and the highest values of the fields usual and otherMetricReplicas
 	ownHighest        float64 // the highest usual load of this container alone
@@ -48,9 +48,9 @@ type replay struct {
 	rollout    load
 	startExtra float64
 
-	othersCPU     float64 // the CPU requests of the other containers that the autoscaler counts
-	othersPlanned float64 // the least that those may be scaled down to; in a sidecar's replay, the same as othersCPU
-	podMemory     float64 // the memory requests of all containers
+	othersCPU      float64 // the CPU requests of the other containers that the autoscaler counts
+	othersLeastCPU float64 // the least that those may be scaled down to; in a sidecar's replay, the same as othersCPU
+	podMemory      float64 // the memory requests of all containers
 }
 
 // sampleStride says that every eleventh slot goes into the means. It shares no factor with the number of slots in an hour or a day, so the
@@ -63,11 +63,11 @@ func (s *Slot) cpuTotal() int64 { return cmp.Or(s.CPUTotalMillis, s.CPUMillis*in
 // replay returns the service's replay, or nil if it has no CPU usage. It is computed only once.
 func (f *facts) replay() *replay {
 	if f.cachedReplay == nil {
-		f.cachedReplay = &replay{idle: math.Inf(1), quietest: load{usual: math.Inf(1), least: math.Inf(1)}}
+		f.cachedReplay = &replay{idle: math.Inf(1), quietest: load{usual: math.Inf(1), otherMetricReplicas: math.Inf(1)}}
 		f.cachedReplay.addPod(f)
 		f.cachedReplay.addLoads(f.history, maxGrowth*max(f.ownersCPU().capacity(), core))
 	}
-	if len(f.cachedReplay.rises) == 0 {
+	if len(f.cachedReplay.slotPeaks) == 0 {
 		return nil
 	}
 	return f.cachedReplay
@@ -86,7 +86,7 @@ func (p *replay) addPod(f *facts) {
 		if !f.policy.ForSidecar {
 			request = min(request, other.meanCPU())
 		}
-		p.othersPlanned += float64(request)
+		p.othersLeastCPU += float64(request)
 	}
 }
 
@@ -94,8 +94,8 @@ func (p *replay) addPod(f *facts) {
 // as those are errors of measurement.
 func (p *replay) addLoads(h *History, plausibleMillis int64) {
 	slots := h.Since(h.Now.Add(-Window))
-	p.rises, p.samples = make([]rise, 0, len(slots)), make([]load, 0, len(slots)/sampleStride+2)
-	sizes, others := sizeCursor{changes: h.lastingChanges(), had: h.Current}, newLoadCursor(h.countedContainers(size.CPU))
+	p.slotPeaks, p.samples = make([]slotPeak, 0, len(slots)), make([]load, 0, len(slots)/sampleStride+2)
+	sizes, others := sizeCursor{changes: h.lastingChanges(), current: h.Current}, newLoadCursor(h.countedContainers(size.CPU))
 	ownSum, sum, baseLoad, previousFullSlotUsage := 0.0, 0.0, math.Inf(1), math.Inf(1)
 	for i := range slots {
 		slot := &slots[i]
@@ -108,8 +108,8 @@ func (p *replay) addLoads(h *History, plausibleMillis int64) {
 		// In a rollout, each old replica and its replacement are measured in the same slot, but they did not have their load at the same
 		// time. So the number of replicas comes from the service's size if that is lower.
 		replicas := float64(slot.CPUReplicas)
-		if slotSize.most > 0 && slotSize.most < int64(slot.CPUReplicas) {
-			replicas = float64(slotSize.most)
+		if slotSize.replicas > 0 && slotSize.replicas < int64(slot.CPUReplicas) {
+			replicas = float64(slotSize.replicas)
 		}
 		l := load{usual: perPod * replicas, replicas: replicas}
 		l.peak = l.usual * float64(slot.cpuPeak()) / float64(slot.CPUMillis)
@@ -118,13 +118,13 @@ func (p *replay) addLoads(h *History, plausibleMillis int64) {
 			p.rollout, p.startExtra = l, extra
 		}
 		if slot.Starting || h.Autoscaler.HasOtherMetrics {
-			l.correct(&h.Autoscaler, slot, slotSize, threshold(h.Autoscaler.CPU, float64(slotSize.request), p.othersCPU, ownPerPod/perPod))
+			l.correctByAutoscaler(&h.Autoscaler, slot, slotSize, threshold(h.Autoscaler.CPU, float64(slotSize.request), p.othersCPU, ownPerPod/perPod))
 		}
 		// Up to here, baseLoad is the usual load of the slot before.
 		if l.usual < baseLoad {
 			baseLoad = l.usual
 		}
-		p.rises = append(p.rises, rise{float32(baseLoad), float32(l.peak * ownPerPod / perPod), float32(l.least)})
+		p.slotPeaks = append(p.slotPeaks, slotPeak{float32(baseLoad), float32(l.peak * ownPerPod / perPod), float32(l.otherMetricReplicas)})
 		// With less than a day of usage, every slot is a sample.
 		if len(slots) < int(day/SlotLength) || len(p.samples) == 0 || slot.Start/slotSeconds%sampleStride == 0 {
 			p.samples = append(p.samples, l)
@@ -132,7 +132,7 @@ func (p *replay) addLoads(h *History, plausibleMillis int64) {
 		p.addExtremes(&l, ownPerPod*replicas)
 		// The lowest usage of a pod that has run throughout a slot becomes p.idle.
 		fullSlotUsage := perPod
-		if slot.Starting || sizes.had.Replicas < int64(slot.CPUReplicas) {
+		if slot.Starting || sizes.current.Replicas < int64(slot.CPUReplicas) {
 			// Replicas that came or went have run for only a part of the slot and lower the mean, so the busiest one stands for all.
 			fullSlotUsage *= float64(slot.CPUMillis) / ownPerPod
 		}
@@ -151,7 +151,7 @@ func (p *replay) addLoads(h *History, plausibleMillis int64) {
 // the autoscaler added replicas at that time. There are two corrections:
 //   - A peak that may come from a starting replica is lowered, because it is no load that other replicas would have shared.
 //   - If there were more replicas than CPU explains, another metric must have asked for them, and would do so under any request.
-func (l *load) correct(a *Autoscaler, slot *Slot, slotSize sizeInSlot, threshold float64) {
+func (l *load) correctByAutoscaler(a *Autoscaler, slot *Slot, slotSize sizeInSlot, threshold float64) {
 	if slot.Starting && slotSize.hasRisen {
 		// Replicas were added, and the peak may be the start of one. If the real load had been above the threshold of all replicas, the
 		// autoscaler would have added even more.
@@ -163,7 +163,7 @@ func (l *load) correct(a *Autoscaler, slot *Slot, slotSize sizeInSlot, threshold
 	}
 	hasSpareReplica := l.replicas > float64(a.MinReplicas) && l.peak < (l.replicas-1)*threshold*(1-tolerance)
 	if a.HasOtherMetrics && hasSpareReplica {
-		l.least = l.replicas
+		l.otherMetricReplicas = l.replicas
 	}
 }
 
@@ -181,9 +181,9 @@ func (p *replay) addExtremes(l *load, own float64) {
 		}
 	}
 	lower(&p.quietest.usual, l.usual)
-	lower(&p.quietest.least, l.least)
+	lower(&p.quietest.otherMetricReplicas, l.otherMetricReplicas)
 	raise(&p.busiest.usual, l.usual)
-	raise(&p.busiest.least, l.least)
+	raise(&p.busiest.otherMetricReplicas, l.otherMetricReplicas)
 	raise(&p.ownHighest, own)
 	if l.peak >= p.highest.peak {
 		p.highest = *l
@@ -200,7 +200,7 @@ func (f *facts) expectedMemory() int64 {
 	case len(f.settings) > 0, f.keepsCache(), h.Autoscaler.ByMemory:
 		return h.Current.MemoryBytes
 	default:
-		return min(h.Current.MemoryBytes, cmp.Or(f.rule.Size.MemoryBytes, h.Current.MemoryBytes))
+		return min(h.Current.MemoryBytes, cmp.Or(f.ruleNeed.Size.MemoryBytes, h.Current.MemoryBytes))
 	}
 }
 
@@ -224,25 +224,25 @@ func (h *History) meanCPU() int64 {
 // sizeCursor goes through the sizes of a service, slot by slot.
 type sizeCursor struct {
 	changes []Change  // those that the cursor has not reached yet
-	had     size.Size // the size before those changes
+	current size.Size // the size before those changes
 }
 
 // sizeInSlot is what a service had during one slot.
 type sizeInSlot struct {
-	request, most int64 // the highest CPU request and number of replicas
-	hasRisen      bool  // replicas were added
+	request, replicas int64 // the highest CPU request and number of replicas
+	hasRisen          bool  // replicas were added
 }
 
 // during returns the size in the slot that begins at start. It must be called for the slots in the order of their time.
 func (c *sizeCursor) during(start int64) sizeInSlot {
 	for len(c.changes) > 0 && c.changes[0].Time.Unix() <= start {
-		c.had, c.changes = c.changes[0].Size, c.changes[1:]
+		c.current, c.changes = c.changes[0].Size, c.changes[1:]
 	}
-	in := sizeInSlot{request: c.had.CPUMillis, most: c.had.Replicas}
+	in := sizeInSlot{request: c.current.CPUMillis, replicas: c.current.Replicas}
 	for len(c.changes) > 0 && c.changes[0].Time.Unix() < start+slotSeconds {
 		next := c.changes[0].Size
-		in = sizeInSlot{max(in.request, next.CPUMillis), max(in.most, next.Replicas), in.hasRisen || next.Replicas > c.had.Replicas}
-		c.had, c.changes = next, c.changes[1:]
+		in = sizeInSlot{max(in.request, next.CPUMillis), max(in.replicas, next.Replicas), in.hasRisen || next.Replicas > c.current.Replicas}
+		c.current, c.changes = next, c.changes[1:]
 	}
 	return in
 }

@@ -50,17 +50,19 @@ func (p *replay) try(a *Autoscaler, request int64) trial {
 }
 
 // clampReplicas rounds replicas up, raises them to those that another metric asks for, and keeps them within minReplicas and maxReplicas.
-func (t *trial) bounded(replicas, otherMetricReplicas float64) float64 {
+func (t *trial) clampReplicas(replicas, otherMetricReplicas float64) float64 {
 	return float64(min(max(int64(math.Ceil(replicas)), int64(otherMetricReplicas), t.MinReplicas), t.MaxReplicas))
 }
 
 // replicasFor returns the replicas that the autoscaler arrives at under a steady load.
-func (t *trial) replicasFor(l *load) float64 { return t.bounded(l.usual/t.threshold, l.least) }
+func (t *trial) replicasFor(l *load) float64 {
+	return t.clampReplicas(l.usual/t.threshold, l.otherMetricReplicas)
+}
 
 // mostReplicas returns how many replicas the autoscaler would want for the highest peak or in a rollout, if it had no maximum. It assumes
 // that the sidecars have their smallest requests. The result is infinite if the autoscaler would never stop adding replicas.
 func (t *trial) mostReplicas() float64 {
-	lowestThreshold := threshold(t.CPU, t.request, t.othersPlanned, t.ownShare)
+	lowestThreshold := threshold(t.CPU, t.request, t.othersLeastCPU, t.ownShare)
 	if lowestThreshold <= max(t.idle, t.startExtra) {
 		return math.Inf(1) // Each new replica would add more usage than it takes away.
 	}
@@ -79,9 +81,9 @@ func (t *trial) returnsToMinimum() bool { return t.idle <= holdingRatio(t.MinRep
 // worstPeak returns the highest usage that a replica would have had, as a multiple of its request.
 func (t *trial) worstPeak() (worst float64) {
 	replicasPerMilli := 1 / (t.upperTolerance() * t.threshold)
-	for _, slot := range t.rises {
+	for _, slot := range t.slotPeaks {
 		if float64(slot.ownPeak) > worst*t.request*float64(t.MinReplicas) {
-			worst = max(worst, float64(slot.ownPeak)/t.request/t.bounded(float64(slot.from)*replicasPerMilli, float64(slot.least)))
+			worst = max(worst, float64(slot.ownPeak)/t.request/t.clampReplicas(float64(slot.baseLoad)*replicasPerMilli, float64(slot.otherMetricReplicas)))
 		}
 	}
 	return worst
@@ -98,11 +100,11 @@ func (t *trial) shortSlots(limit int) (count int) {
 	// requests of the fewest replicas, or into those of the replicas that their base load needs.
 	atMinimum, atMaximum := float32(float64(t.MinReplicas)*t.request), float32(float64(t.MaxReplicas)*t.request)
 	requestPerMilli := float32(replicasPerMilli * t.request)
-	for _, slot := range t.rises {
-		if slot.ownPeak <= atMinimum || (slot.ownPeak <= requestPerMilli*slot.from && slot.ownPeak <= atMaximum) {
+	for _, slot := range t.slotPeaks {
+		if slot.ownPeak <= atMinimum || (slot.ownPeak <= requestPerMilli*slot.baseLoad && slot.ownPeak <= atMaximum) {
 			continue
 		}
-		if float64(slot.ownPeak) <= t.request*t.bounded(float64(slot.from)*replicasPerMilli, float64(slot.least)) {
+		if float64(slot.ownPeak) <= t.request*t.clampReplicas(float64(slot.baseLoad)*replicasPerMilli, float64(slot.otherMetricReplicas)) {
 			continue
 		}
 		if count++; count == limit {
@@ -150,30 +152,30 @@ var (
 
 // requestBounds are the margins as numbers for one service. Where the request that the owner has chosen breaks a margin already, the bound
 // is what that request reaches, so a new request only has to be no worse.
-type room struct {
+type requestBounds struct {
 	mostReplicas float64 // the most replicas that a peak or a rollout may ask for
 	leastRequest float64
 	shortSlots   int   // the most slots in which a replica may be above its request
-	before       trial // the trial with the owner's request
+	owners       trial // the trial with the owner's request
 }
 
 // boundsFor returns the bounds for a new request, given the trial with the owner's request. The caller passes that trial's number of slots
 // with a shortage, because counting them is slow, and several bounds need the same count.
-func (t *trial) roomFor(m margins, shortSlots int) room {
-	return room{
+func (t *trial) boundsFor(m margins, shortSlots int) requestBounds {
+	return requestBounds{
 		mostReplicas: max(math.Floor(m.shareOfMaximum*float64(t.MaxReplicas)), float64(t.MinReplicas), t.mostReplicas()),
 		leastRequest: min(t.request, m.growth*t.ownHighest/float64(t.MaxReplicas)),
-		shortSlots:   max(int(m.shortShare*float64(len(t.rises))), shortSlots),
-		before:       *t,
+		shortSlots:   max(int(m.shortShare*float64(len(t.slotPeaks))), shortSlots),
+		owners:       *t,
 	}
 }
 
 // allowsIgnoringShortages reports whether a trial is within the bounds. It leaves out the slots with a shortage, which are slow to count.
-func (b *room) bounds(t *trial) bool {
+func (b *requestBounds) allowsIgnoringShortages(t *trial) bool {
 	if t.request < b.leastRequest {
 		return false
 	}
-	if t.threshold >= b.before.threshold {
+	if t.threshold >= b.owners.threshold {
 		return true // The autoscaler adds no more replicas than with the owner's request.
 	}
 	most := t.mostReplicas()
@@ -181,7 +183,9 @@ func (b *room) bounds(t *trial) bool {
 }
 
 // allows reports whether a trial is within all of the bounds.
-func (b *room) fits(t *trial) bool { return b.bounds(t) && !t.isShortIn(b.shortSlots) }
+func (b *requestBounds) allows(t *trial) bool {
+	return b.allowsIgnoringShortages(t) && !t.isShortIn(b.shortSlots)
+}
 
 const (
 	requestStep = 0.92 // the factor from one request that is tried to the next
@@ -191,11 +195,11 @@ const (
 
 // cheapest tries the requests from most down to least, and returns the cheapest trial that is within the bounds. Of requests that cost
 // about the same it takes the largest, which needs the fewest replicas.
-func (p *replay) cheapest(a *Autoscaler, bounds *room, least, most int64, policy *Policy) (best trial, found bool) {
+func (p *replay) cheapest(a *Autoscaler, bounds *requestBounds, least, most int64, policy *Policy) (best trial, found bool) {
 	cheaper, lowestCost := make([]trial, 0, 16), math.Inf(1) // Each trial in it is cheaper than all before it.
 	for request := most; request >= max(least, 1); request = nextRequest(policy, request) {
 		t := p.try(a, request)
-		if !bounds.bounds(&t) {
+		if !bounds.allowsIgnoringShortages(&t) {
 			break
 		}
 		if cost := t.meanRequests().cost(); cost < (1-worthMoving/2)*lowestCost {
@@ -230,16 +234,16 @@ func (f *facts) ownersTrial(p *replay) trial {
 // or another one is clearly cheaper.
 func (f *facts) chooseCPU(p *replay) trial {
 	a, owners := &f.history.Autoscaler, f.ownersTrial(p)
-	short := owners.shortSlots(len(p.rises))
+	short := owners.shortSlots(len(p.slotPeaks))
 	present := p.try(a, f.lastingCPU.RequestMillis)
-	wide, narrow := owners.roomFor(wideMargins, short), owners.roomFor(narrowMargins, short)
-	least := min(max(f.lastingRule.Size.CPUMillis, f.policy.Min.CPUMillis), f.lastingCPU.RequestMillis)
+	wide, narrow := owners.boundsFor(wideMargins, short), owners.boundsFor(narrowMargins, short)
+	least := min(max(f.lastingRuleNeed.Size.CPUMillis, f.policy.Min.CPUMillis), f.lastingCPU.RequestMillis)
 	if f.policy.ForSidecar && a.CPU.OwnPercent == 0 {
 		// The main container's replay already assumes that this sidecar gets its smallest request. Two checks are still needed. The main
 		// container may not be resized at all, so the bounds have to hold with its present request. And a smaller sum of requests means
 		// more pods, whose memory may cost more than the sidecar's CPU saves.
 		smallest := p.try(a, least)
-		if wide.bounds(&smallest) && smallest.meanRequests().cost() < present.meanRequests().cost() {
+		if wide.allowsIgnoringShortages(&smallest) && smallest.meanRequests().cost() < present.meanRequests().cost() {
 			return smallest
 		}
 		return present
@@ -248,7 +252,7 @@ func (f *facts) chooseCPU(p *replay) trial {
 	if !found {
 		best = owners
 	}
-	if narrow.fits(&present) && best.meanRequests().cost() > (1-worthMoving)*present.meanRequests().cost() {
+	if narrow.allows(&present) && best.meanRequests().cost() > (1-worthMoving)*present.meanRequests().cost() {
 		return present
 	}
 	return best

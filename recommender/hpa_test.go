@@ -503,7 +503,7 @@ func TestHeldRaiseOfANewServiceNamesTheAutoscalerFirst(t *testing.T) {
 	p := newLoadedPod(t, "balanced", 1000, 1000)
 	p.Usage, p.Current.MemoryBytes, p.Limits.MemoryBytes = nil, 8*gib, 8*gib
 	p.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true, CPU: percent(50), MinReplicas: 1, MaxReplicas: 9}
-	p.signalCPU(recommender.TroubleThrottled, 1000)
+	p.signalCPU(recommender.IncidentThrottled, 1000)
 	require.Equal(t, "AUTOSCALED", p.decide().Reasons[0].Code, reasons(p.decide()))
 	p.run(20*time.Minute, 3200)
 	require.Equal(t, "AUTOSCALED", p.decide().Reasons[0].Code, reasons(p.decide()))

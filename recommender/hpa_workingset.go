@@ -109,7 +109,7 @@ func (f *facts) isStuckOnMemory(ratio float64) bool {
 		return false // A person has set the replicas.
 	case f.policy.ForSidecar && h.Autoscaler.Memory.OwnPercent == 0:
 		return false // The main container's request makes up for a sidecar's.
-	case f.settingMayFollow(), f.keepsCache(), h.fills(float64(h.Autoscaler.Memory.lowestPercent()) / 100):
+	case f.settingMayFollow(), f.keepsCache(), h.fillsWhatItGets(float64(h.Autoscaler.Memory.lowestPercent()) / 100):
 		return false // The usage would grow with the memory, so the utilization would not fall.
 	case h.isAtMaximum() && ratio > 1:
 		return true

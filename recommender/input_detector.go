@@ -34,41 +34,41 @@ type CPUSample struct {
 }
 
 // shortage returns the most severe shortage that the sample shows, if there is one.
-func (s *CPUSample) shortage() (Trouble, bool) {
+func (s *CPUSample) shortage() (Incident, bool) {
 	request, limit := s.Size.RequestMillis, s.Size.LimitMillis
 	isAbove := func(share float64) bool { return limit > 0 && float64(s.UsageMillis) > share*float64(limit) }
 	usesMoreThanRequest := request > 0 && request != limit && s.UsageMillis > request
 	switch {
 	case isAbove(busyCPU) && s.Throttled > saturatedShare:
-		return Trouble{Kind: TroubleSaturated, Time: s.Time, CPUMillis: limit}, true
+		return Incident{Kind: IncidentSaturated, Time: s.Time, CPUMillis: limit}, true
 	case isAbove(busyCPU) && s.Throttled >= throttledShare:
-		return Trouble{Kind: TroubleThrottled, Time: s.Time, CPUMillis: limit}, true
+		return Incident{Kind: IncidentThrottled, Time: s.Time, CPUMillis: limit}, true
 	case usesMoreThanRequest && s.Stalled-s.Throttled > starvedShare:
 		// The container waits for a busy node. The kernel counts throttled time as pressure too, but a larger request would not cure
 		// that part, so it is subtracted.
-		return Trouble{Kind: TroubleStarved, Time: s.Time, CPUMillis: request}, true
+		return Incident{Kind: IncidentStarved, Time: s.Time, CPUMillis: request}, true
 	case isAbove(nearCPULimit):
-		return Trouble{Kind: TroubleNearCPULimit, Time: s.Time, CPUMillis: min(s.UsageMillis, limit)}, true
+		return Incident{Kind: IncidentNearCPULimit, Time: s.Time, CPUMillis: min(s.UsageMillis, limit)}, true
 	default:
-		return Trouble{}, false
+		return Incident{}, false
 	}
 }
 
 // CPUDetector turns the samples of one container into signals. Sources and backtests share it. The zero value is ready to use.
 type CPUDetector struct {
 	// These fields describe the last signal that Add has returned.
-	kind TroubleKind
+	kind IncidentKind
 	time time.Time
 	size CPU
 }
 
 // Add takes the next sample, and returns a signal if one is due. While the container keeps its size, a signal is repeated only after
 // CPUSignalInterval, unless the shortage has become more severe.
-func (d *CPUDetector) Add(sample CPUSample) (Trouble, bool) {
+func (d *CPUDetector) Add(sample CPUSample) (Incident, bool) {
 	signal, ok := sample.shortage()
 	isRepeat := sample.Size == d.size && signal.Kind <= d.kind && sample.Time.Sub(d.time) < CPUSignalInterval
 	if !ok || isRepeat {
-		return Trouble{}, false
+		return Incident{}, false
 	}
 	d.kind, d.time, d.size = signal.Kind, signal.Time, sample.Size
 	return signal, true

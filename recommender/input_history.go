@@ -49,8 +49,8 @@ type History struct {
 
 	// TargetLimits are the memory limits of past targets. If TargetLimitsKnown is set, a signal does not count at a higher limit than the
 	// service can have had, according to these limits and those in Changes.
-	Offers      []Offer
-	OffersKnown bool
+	TargetLimits      []TargetLimit
+	TargetLimitsKnown bool
 	// PendingRescueBytes is the memory request of an urgent raise that agents have been told to make, and that no size shows yet.
 	PendingRescueBytes int64
 	// CanAwaitRelease says that the service's agent can give a size to new pods alone. A scale-down that needs a restart then goes out
@@ -73,9 +73,9 @@ type History struct {
 	// MissingTables is the same for a table that cannot be read.
 	MissingTables [2]string
 
-	Trouble  []Trouble // crashes, evictions and other shortages; oldest first, as far back as the signals go
-	Settings []Setting // the memory that the container's program is configured to use, oldest first
-	Pods     Pods
+	Incidents []Incident // crashes, evictions and other shortages; oldest first, as far back as the signals go
+	Settings  []Setting  // the memory that the container's program is configured to use, oldest first
+	Pods      Pods
 	// Starts are the times of the slots in which a replica was starting, oldest first and as far back as the signals go. The last of each
 	// hour is enough. They matter only after a scale-down of memory, or after a raise for a pin or a minimum.
 	Starts []time.Time
@@ -92,7 +92,7 @@ type History struct {
 	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
 	lasting            []Change // see lastingChanges
 	limitProtects      bool     // see LimitProtects
-	needsCPURoom       bool     // see NeedsCPUHeadroom
+	needsCPUHeadroom   bool     // see NeedsCPUHeadroom
 	needsCalmCPU       bool     // see NeedsCalmCPU
 	exitsWhenFull      bool     // the runtime exits when its heap is full, so a Signal without Kill means a restart too
 }
@@ -131,7 +131,7 @@ func (c *Change) setCause(r size.Resource, cause string) {
 }
 
 // TargetLimit is the memory limit of a past target, with the time at which a target first had it.
-type Offer struct {
+type TargetLimit struct {
 	Time        time.Time
 	MemoryBytes int64
 }
@@ -250,7 +250,7 @@ func slotsFrom(slots []Slot, from int64) []Slot {
 }
 
 // completeSlots returns the slots without the one that has not ended yet, whose CPU usage is that of only a few minutes.
-func complete(slots []Slot, now time.Time) []Slot {
+func completeSlots(slots []Slot, now time.Time) []Slot {
 	return slots[:len(slots)-len(slotsFrom(slots, now.Unix()-slotSeconds+1))]
 }
 
@@ -260,7 +260,7 @@ func complete(slots []Slot, now time.Time) []Slot {
 func (h *History) CPU(since time.Time) []int64 {
 	use := make([]int64, 0, len(h.Since(since)))
 	above, lastAbove := 0, 0
-	for run, slots := range h.stretches(complete(h.Usage, h.Now)) {
+	for run, slots := range h.slotRuns(completeSlots(h.Usage, h.Now)) {
 		if run.starting {
 			continue
 		}
@@ -292,14 +292,16 @@ func WithHeadroom(amount int64, share float64) int64 {
 func (h *History) capacity(r size.Resource) int64 { return cmp.Or(h.Limits.Get(r), h.Current.Get(r)) }
 
 // hasLimitAboveRequest reports whether the current limit of a resource is above its request.
-func (h *History) bursts(r size.Resource) bool { return h.Limits.Get(r) > h.Current.Get(r) }
+func (h *History) hasLimitAboveRequest(r size.Resource) bool {
+	return h.Limits.Get(r) > h.Current.Get(r)
+}
 
 // unlimited reports whether a resource is known to have no limit.
 func (h *History) unlimited(r size.Resource) bool { return h.Limits.Known && h.Limits.Get(r) == 0 }
 
 // incidentsOf returns the incidents of a kind after one time and up to another, oldest first.
-func (h *History) troubleOf(kind TroubleKind, after, until time.Time) (found []Trouble) {
-	for _, t := range h.Trouble {
+func (h *History) incidentsOf(kind IncidentKind, after, until time.Time) (found []Incident) {
+	for _, t := range h.Incidents {
 		isInPeriod := t.Time.After(after) && !t.Time.After(until)
 		if t.Kind == kind && isInPeriod {
 			found = append(found, t)

@@ -6,7 +6,7 @@ import (
 )
 
 // pivotSampleSize is how many values the pivot is chosen from. So few values are also simply sorted.
-const guessedFrom = 16
+const pivotSampleSize = 16
 
 // Percentile returns the smallest of the values that the given share of them does not exceed, or 0 without values. For example, a share of
 // 0.95 gives the 95th percentile. It changes the order of the values.
@@ -18,11 +18,11 @@ func Percentile(values []int64, share float64) int64 {
 	}
 	wanted := max(0, int(math.Ceil(share*float64(len(values))))-1)
 	for low, high := 0, len(values); ; {
-		if high-low <= guessedFrom {
+		if high-low <= pivotSampleSize {
 			slices.Sort(values[low:high])
 			return values[wanted]
 		}
-		pivot := guess(values[low:high], wanted-low)
+		pivot := estimatePivot(values[low:high], wanted-low)
 		equal := partition(values[low:high], pivot-1) + low // the first that is not below the pivot
 		if wanted < equal {
 			high = equal
@@ -37,8 +37,8 @@ func Percentile(values []int64, share float64) int64 {
 }
 
 // estimatePivot returns a value that would be near the given index if the values were sorted. It looks only at an evenly spaced sample.
-func guess(values []int64, index int) int64 {
-	var sample [guessedFrom]int64
+func estimatePivot(values []int64, index int) int64 {
+	var sample [pivotSampleSize]int64
 	for i := range sample {
 		sample[i] = values[i*len(values)/len(sample)]
 	}

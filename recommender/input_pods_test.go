@@ -35,7 +35,7 @@ func TestSideEffectsOfAChangeAreNamed(t *testing.T) {
 	require.Contains(t, reasons(c.decide()), `the init container "prepare" has the same size`)
 	require.NotContains(t, reasons(c.decide()), "GOMAXPROCS")
 
-	c.signalCPU(recommender.TroubleThrottled, 2000)
+	c.signalCPU(recommender.IncidentThrottled, 2000)
 	require.Contains(t, reasons(c.decide()), `"GOMAXPROCS" keeps its value until a restart`)
 	require.NotContains(t, reasons(c.decide()), "prepare")
 }

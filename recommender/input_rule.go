@@ -79,12 +79,12 @@ func (n *Need) Set(r size.Resource, amount int64, why string, values ...Value) {
 
 // applyRule sets the need to what the rule asks for. A resource for which the rule gives no amount keeps its current one.
 func (d *draft) applyRule() {
-	need := d.rule
+	need := d.ruleNeed
 	d.Need, d.State = d.Current, StateNoData
 	d.Steps = slices.Clone(need.Steps)
 	for _, r := range size.Resources {
 		if amount := need.Size.Get(r); amount > 0 {
-			d.Need.Set(r, min(amount, everySize().high.Get(r)))
+			d.Need.Set(r, min(amount, allSizes().high.Get(r)))
 			d.State = StateOK
 		}
 	}
@@ -94,7 +94,7 @@ func (d *draft) applyRule() {
 		step.Lines, step.Values = slices.Clone(step.Lines), slices.Clip(step.Values) // Another draft may start from the same steps.
 		r, ok := step.resource()
 		if !ok || need.Size.Get(r) <= 0 {
-			d.silent = append(d.silent, *step)
+			d.stepsWithoutData = append(d.stepsWithoutData, *step)
 		}
 		if ok && (len(step.Lines) == 0 || need.Size.Get(r) <= 0) { // A rule may make its steps without Need.Set.
 			step.Lines = []Line{{step.Text, d.Need.Get(r)}}
@@ -104,7 +104,7 @@ func (d *draft) applyRule() {
 
 // addNoDataReasons adds a reason for each amount that the rule could not compute, unless another reason already explains that resource.
 func (d *draft) addNoDataReasons() {
-	for _, step := range d.silent {
+	for _, step := range d.stepsWithoutData {
 		if r, ok := step.resource(); !ok || !d.explained[r] {
 			d.Reasons = append(d.Reasons, Reason{reason.NoData, step.Text})
 		}

@@ -32,13 +32,13 @@ func (m SignalModes) split(h *History) (enforced *History, observed []string) {
 		drop func() bool
 	}{
 		{"OOM kills", m.Kill, func() bool { return drop(&rest.Signals, func(s Signal) bool { return s.Kill }) }},
-		{"evictions", m.Kill, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleEviction }) }},
+		{"evictions", m.Kill, func() bool { return drop(&rest.Incidents, func(t Incident) bool { return t.Kind == IncidentEviction }) }},
 		{"rejected requests", m.Refusal, func() bool { return drop(&rest.Signals, func(s Signal) bool { return !s.Kill }) }},
 		{"usage near the limit", m.NearLimit, func() bool { return drop(&rest.NearLimit, func(Signal) bool { return true }) }},
 		{"thrashing", m.Pressure, func() bool {
-			return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind == TroubleThrashing || t.Kind == TroubleDirectReads })
+			return drop(&rest.Incidents, func(t Incident) bool { return t.Kind == IncidentThrashing || t.Kind == IncidentDirectReads })
 		}},
-		{"shortages of CPU", m.CPU, func() bool { return drop(&rest.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() }) }},
+		{"shortages of CPU", m.CPU, func() bool { return drop(&rest.Incidents, func(t Incident) bool { return t.Kind.IsCPU() }) }},
 	} {
 		if kind.mode == ModeObserveOnly && kind.drop() {
 			observed = append(observed, kind.name)

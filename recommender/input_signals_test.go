@@ -14,7 +14,7 @@ import (
 func TestObservedSignalsAddAReasonAndNothingElse(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h, p := drawHistory(t), drawPolicy(t)
-		h.Signals, h.NearLimit, h.Trouble = nil, nil, nil
+		h.Signals, h.NearLimit, h.Incidents = nil, nil, nil
 		without, observing := *h, *p
 		mode := rapid.SampledFrom([]recommender.Mode{recommender.ModeEnforce, recommender.ModeObserveOnly})
 		observing.Signals = recommender.SignalModes{

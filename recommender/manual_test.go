@@ -33,17 +33,17 @@ func (c *container) had(memory int64, ago time.Duration) {
 // manualCases are keyed by the beginning of their rows.
 func manualCases() map[string]manualCase {
 	type setting = recommender.Setting
-	thrashedAt4 := func(c *container) { c.had(4, 0); c.addTrouble(recommender.TroubleThrashing, "", 4*gib) }
+	thrashedAt4 := func(c *container) { c.had(4, 0); c.addTrouble(recommender.IncidentThrashing, "", 4*gib) }
 	killedAt4 := func(c *container) { c.had(4, 0); c.killAt(4 * gib) }
 	evicted := func(c *container) {
 		c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes = 0, 0
-		c.addTrouble(recommender.TroubleEviction, "", 10*gib)
+		c.addTrouble(recommender.IncidentEviction, "", 10*gib)
 	}
 	throttled := func(slots int) func(*container) { return func(c *container) { throttle(&c.History, slots, 400) } }
 	uses := func(memory int64) func(*container) {
 		return func(c *container) { c.Usage = steady(c.Current, 1000, memory).Usage }
 	}
-	short := func(kind recommender.TroubleKind, millis int64) func(*container) {
+	short := func(kind recommender.IncidentKind, millis int64) func(*container) {
 		return func(c *container) { c.signalCPU(kind, millis) }
 	}
 	hadCores := func(c *container, cores float64, ago time.Duration) {
@@ -92,7 +92,7 @@ func manualCases() map[string]manualCase {
 		"The policy [probes]":        {8 * gib, 0, func(c *container) { cache(&c.History, 6*gib); c.policy.PageCache = "probe" }},
 		"An engine has a fixed":      {15 * gib, 0, func(c *container) { c.report(setting{Bytes: 12 * gib}) }},
 		"A setting is unknown":       {8 * gib, 0, func(c *container) { c.Pods = recommender.Pods{Known: true, Engine: "Redis"} }},
-		"A replica waits for direct": {8 * gib, 0, func(c *container) { c.addTrouble(recommender.TroubleDirectReads, "", 0) }},
+		"A replica waits for direct": {8 * gib, 0, func(c *container) { c.addTrouble(recommender.IncidentDirectReads, "", 0) }},
 		"An init container":          {6 * gib, 0, func(c *container) { c.Pods.Reserved[size.Memory].Amount = 6 * gib }},
 		"A placeholder":              {4000, 0, func(c *container) { makePlaceholder(&c.History) }},
 		"A sidecar":                  {4000, 0, func(c *container) { c.policy.UnnamedSidecar = "envoy" }},
@@ -105,15 +105,15 @@ func manualCases() map[string]manualCase {
 		}},
 		"CPU is throttled in one":           {4000, 0, throttled(1)},
 		"CPU is throttled for":              {4000, 0, throttled(3)},
-		"CPU usage passes":                  {3800, 0, short(recommender.TroubleNearCPULimit, 3800)},
-		"A busy replica is throttled for a": {4000, 0, short(recommender.TroubleThrottled, 4000)},
+		"CPU usage passes":                  {3800, 0, short(recommender.IncidentNearCPULimit, 3800)},
+		"A busy replica is throttled for a": {4000, 0, short(recommender.IncidentThrottled, 4000)},
 		"A busy replica is throttled for more": {16_000, 0, func(c *container) {
 			c.Original.Size.CPUMillis, c.Original.Limits.CPUMillis = 16_000, 16_000
-			c.signalCPU(recommender.TroubleSaturated, 4000)
+			c.signalCPU(recommender.IncidentSaturated, 4000)
 		}},
 		"A slot is throttled although": {4000, 0, func(c *container) { throttled(1)(c); c.Pods.Known = true }},
-		"A replica mostly waits":       {4000, 0, short(recommender.TroubleStarved, 4000)},
-		"A replica is starved":         {4000, 0, func(c *container) { c.signalCPU(recommender.TroubleStarved, 4000); c.Pods.SlowCPUResize = true }},
+		"A replica mostly waits":       {4000, 0, short(recommender.IncidentStarved, 4000)},
+		"A replica is starved":         {4000, 0, func(c *container) { c.signalCPU(recommender.IncidentStarved, 4000); c.Pods.SlowCPUResize = true }},
 		"A service has temporary":      {2000, 0, func(c *container) { hadCores(c, 2, time.Hour); c.Changes[1].LastingCPU = cpu(2000, 2000) }},
 		"A limit is throttled for an hour": {4000, 0, func(c *container) {
 			hadCores(c, 0.5, 2*time.Hour)

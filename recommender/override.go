@@ -21,7 +21,7 @@ import (
 // says what overrides mean for manifests and reports.
 
 // overrideLookahead is how long before the start of an override a scale-down is held back, if the override would undo it.
-const planLead = time.Hour
+const overrideLookahead = time.Hour
 
 // Minimum is the least size at certain hours. Amounts of 0 ask for nothing.
 type Minimum struct {
@@ -31,7 +31,7 @@ type Minimum struct {
 
 // mayOverride reports whether pins and minimums apply to a resource. They always apply to CPU and memory. They do not apply to the replicas
 // of a sidecar, nor to those of a service that is scaled to zero: only whoever has stopped a service may start it again.
-func (f *facts) mayPlan(r size.Resource) bool {
+func (f *facts) mayOverride(r size.Resource) bool {
 	if r != size.Replicas {
 		return true
 	}
@@ -54,7 +54,7 @@ func minHours(f *facts) (floors []Floor) {
 			author = "the policy that its team has chosen"
 		}
 		for _, r := range size.Resources {
-			if amount := minimum.Size.Get(r); amount > 0 && f.mayPlan(r) {
+			if amount := minimum.Size.Get(r); amount > 0 && f.mayOverride(r) {
 				cause := Reason{reason.MinHours, "at these hours " + author + " gives at least " + Amount(r, amount) + until}
 				floors = append(floors, Floor{Resource: r, Amount: amount, Cause: cause, End: end, cap: uncapped})
 			}
@@ -64,7 +64,7 @@ func minHours(f *facts) (floors []Floor) {
 }
 
 // expireAtNextOverride lets the decision expire when the next pin or minimum begins, so that the service is evaluated again then.
-func (d *Decision) expireAtNextPlan(p *Policy, h *History) {
+func (d *Decision) expireAtNextOverride(p *Policy, h *History) {
 	for _, pin := range h.Pins {
 		if pin.Start.After(h.Now) && pin.isInForce(pin.Start) {
 			d.expireAt(pin.Start)
@@ -84,18 +84,18 @@ func planAhead(d *draft, r size.Resource) (Reason, time.Time) {
 	if d.raises(r) || d.Adjustments[r].Temporary {
 		return Reason{}, time.Time{}
 	}
-	if pin := d.exactPin(r); pin != nil && !pin.endsPlan {
+	if pin := d.exactPin(r); pin != nil && !pin.isRevert {
 		return Reason{}, time.Time{} // The scale-down is itself for a pin, which a person wants now.
 	}
-	begins := d.nextPlanAbove(r, d.Recommended.Get(r))
-	if begins.IsZero() || begins.Sub(d.history.Now) > planLead {
+	begins := d.nextOverrideAbove(r, d.Recommended.Get(r))
+	if begins.IsZero() || begins.Sub(d.history.Now) > overrideLookahead {
 		return Reason{}, time.Time{}
 	}
 	return Reason{reason.PlanAhead, fmt.Sprintf("no scale-down of %s: a pin or the policy's hours would undo it on %s", r, Date(begins))}, begins
 }
 
 // nextOverrideAbove returns the start of the next pin or minimum that asks for more than amount, or the zero time.
-func (f *facts) nextPlanAbove(r size.Resource, amount int64) time.Time {
+func (f *facts) nextOverrideAbove(r size.Resource, amount int64) time.Time {
 	now := f.history.Now
 	var starts []time.Time
 	for _, pin := range f.history.Pins {
@@ -109,15 +109,15 @@ func (f *facts) nextPlanAbove(r size.Resource, amount int64) time.Time {
 			starts = append(starts, minimum.Hours.next(nextMinute(now)))
 		}
 	}
-	if len(starts) == 0 || !f.mayPlan(r) {
+	if len(starts) == 0 || !f.mayOverride(r) {
 		return time.Time{}
 	}
 	return slices.MinFunc(starts, time.Time.Compare)
 }
 
 // overrideAmount returns the highest amount of a resource that the pins and minimums in force ask for, or 0.
-func (f *facts) plannedAmount(r size.Resource) int64 {
-	amount := f.doubtfulMinimum(r)
+func (f *facts) overrideAmount(r size.Resource) int64 {
+	amount := f.doubtfulTeamMinimum(r)
 	for _, floor := range slices.Concat(pinned(f), minHours(f), teamMinimum(f)) {
 		if floor.Resource == r {
 			amount = max(amount, floor.Amount)
@@ -128,8 +128,8 @@ func (f *facts) plannedAmount(r size.Resource) int64 {
 
 // overridesReplicas reports whether a pin or a minimum decides the replicas, now or at other hours. That includes one that has ended, as
 // long as the service still has its replicas.
-func (f *facts) plansReplicas() bool {
-	if f.pins[size.Replicas] != nil || f.underPlan[size.Replicas] != nil {
+func (f *facts) overridesReplicas() bool {
+	if f.pins[size.Replicas] != nil || f.overridePeriods[size.Replicas] != nil {
 		return true
 	}
 	return slices.ContainsFunc(f.policy.MinHours, func(m Minimum) bool { return m.Size.Replicas > 0 })
@@ -137,9 +137,9 @@ func (f *facts) plansReplicas() bool {
 
 // followsOverride reports whether a pin or a minimum is the cause of the recommended change of a resource. Where the policy couples CPU and
 // memory, an override of either is the cause for both.
-func (d *draft) isPlanned(r size.Resource) bool {
+func (d *draft) followsOverride(r size.Resource) bool {
 	return d.followsPin(r) || slices.ContainsFunc(d.policy.movingWith(r), func(r size.Resource) bool {
-		return d.highestFloor(r, func(f *Floor) bool { return reason.IsPlanned(f.Cause.Code) && d.asksForMore(f) }) != nil
+		return d.highestFloor(r, func(f *Floor) bool { return reason.IsOverride(f.Cause.Code) && d.asksForMore(f) }) != nil
 	})
 }
 
@@ -156,7 +156,7 @@ func (d *draft) followsPin(r size.Resource) bool {
 
 // hadOverrideAt reports whether the present pin of a resource was already in force at an earlier time. If the resource has no pin, it
 // reports whether a minimum for certain hours was in force then.
-func (f *facts) wasPlannedAt(r size.Resource, at time.Time) bool {
+func (f *facts) hadOverrideAt(r size.Resource, at time.Time) bool {
 	if pin := f.pins[r]; pin != nil {
 		return pin.isInForce(at)
 	}

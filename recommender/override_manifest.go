@@ -14,9 +14,9 @@ import (
 // GiB, and that its policy has a minimum of 6 GiB from 8:00 to 14:00. A manifest that is exported at night must still have 6 GiB, and a
 // report should count the mean of 3 GiB at any hour. A pin that ends on Monday belongs in neither. This file computes those sizes.
 
-// PlannedSizes are the sizes for manifests and reports of a service that has minimums for certain hours, or a pin that ends. They do not
+// OverrideSizes are the sizes for manifests and reports of a service that has minimums for certain hours, or a pin that ends. They do not
 // depend on the time of day, and they have no temporary CPU.
-type PlannedSizes struct {
+type OverrideSizes struct {
 	// Manifest is the size that belongs in a manifest. It covers the highest minimum of any hour, and leaves out pins that end. It differs
 	// from the current size only as far as the policy allows a change by hand.
 	Manifest       size.Size
@@ -25,47 +25,47 @@ type PlannedSizes struct {
 	MeanCurrent, MeanRecommended size.Size
 }
 
-// setPlannedSizes fills in the PlannedSizes of a decision. It takes the effects of the overrides out of the history, and then decides twice
+// setOverrideSizes fills in the OverrideSizes of a decision. It takes the effects of the overrides out of the history, and then decides twice
 // more: without the minimums for certain hours, and with all of them in force.
-func (d *Decision) notePlans(p *Policy, h *History) {
+func (d *Decision) setOverrideSizes(p *Policy, h *History) {
 	ends := func(pin Pin) bool { return !pin.End.IsZero() }
 	hasEndingPin := slices.ContainsFunc(h.Pins, func(pin Pin) bool { return ends(pin) && pin.isInForce(h.Now) })
 	if len(p.MinHours) == 0 && !hasEndingPin {
 		return
 	}
 	f := newFacts(p, *h)
-	var periods []*episode
-	for r, period := range f.underPlan {
+	var periods []*overridePeriod
+	for r, period := range f.overridePeriods {
 		isPinnedWithoutEnd := f.pins[r] != nil && !ends(*f.pins[r])
 		if period == nil || isPinnedWithoutEnd {
 			continue
 		}
 		// A team's minimum has no end, so the amount that it has given the service is the usual size, and is not taken out.
-		if period.byTeam.Request > 0 && !f.hasMinimumEnded(period.resource) {
+		if period.byTeam.Request > 0 && !f.hasTeamMinimumEnded(period.resource) {
 			period = new(*period)
 			period.before = period.byTeam
 		}
-		if f.mayUndo(period) {
+		if f.mayRevert(period) {
 			periods = append(periods, period)
 		}
 	}
-	usual := f.without(h, periods)
+	usual := f.historyWithout(h, periods)
 	usual.Pins = slices.DeleteFunc(slices.Clone(h.Pins), ends)
 
-	lowest := allStages.conclude(newFacts(p.withoutMinimums(), *usual))
+	lowest := allStages.decideFromFacts(newFacts(p.withoutMinHours(), *usual))
 	highest := lowest
 	if len(p.MinHours) > 0 {
-		highest = allStages.conclude(newFacts(p.withMinimumsAllWeek(), *usual))
+		highest = allStages.decideFromFacts(newFacts(p.withMinimumsAllWeek(), *usual))
 	}
-	d.Plans.Manifest, d.Plans.ManifestLimits = highest.manifestSize()
+	d.Overrides.Manifest, d.Overrides.ManifestLimits = highest.manifestSize()
 	current, recommended := lowest.lastingSizes()
-	d.Plans.MeanCurrent, d.Plans.MeanRecommended = current, f.meanOverWeek(recommended)
+	d.Overrides.MeanCurrent, d.Overrides.MeanRecommended = current, f.meanOverWeek(recommended)
 	if h.followsMinimums() {
-		d.Plans.MeanCurrent = f.meanOverWeek(current)
+		d.Overrides.MeanCurrent = f.meanOverWeek(current)
 	}
-	if now, _ := d.manifestSize(); now != d.Plans.Manifest {
+	if now, _ := d.manifestSize(); now != d.Overrides.Manifest {
 		d.Reasons = append(d.Reasons, Reason{reason.ManifestSize, "an export keeps the policy's minimum for other hours and leaves out a pin that ends, so it has " +
-			Amount(size.CPU, d.Plans.Manifest.CPUMillis) + " and " + Amount(size.Memory, d.Plans.Manifest.MemoryBytes)})
+			Amount(size.CPU, d.Overrides.Manifest.CPUMillis) + " and " + Amount(size.Memory, d.Overrides.Manifest.MemoryBytes)})
 	}
 }
 
@@ -147,7 +147,7 @@ func (f *facts) meanOverWeek(usual size.Size) (mean size.Size) {
 	}
 	mean = usual
 	for _, r := range size.Resources {
-		if f.mayPlan(r) && usual.Get(r) > 0 {
+		if f.mayOverride(r) && usual.Get(r) > 0 {
 			mean.Set(r, int64(math.Round(sums[r])))
 		}
 	}

@@ -71,8 +71,8 @@ func (f *facts) overrulesTeam(r size.Resource) bool {
 		return false
 	}
 	return slices.ContainsFunc(f.policy.movingWith(r), func(r size.Resource) bool {
-		if f.endsPlan(r) {
-			return f.underPlan[r].isPinned && !f.hasMinimumEnded(r)
+		if f.isReverting(r) {
+			return f.overridePeriods[r].isPinned && !f.hasTeamMinimumEnded(r)
 		}
 		return f.pins[r] != nil
 	})

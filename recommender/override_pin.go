@@ -36,11 +36,11 @@ type Pin struct {
 	// KeepsRaisesFrom is the time after which a raise by a person stays in place, although it exceeds the pin. Zero stands for Start.
 	KeepsRaisesFrom time.Time
 
-	endsPlan bool // no person has made the pin: it restores the size from before an override that has ended
+	isRevert bool // no person has made the pin: it restores the size from before an override that has ended
 
 	// These are only set for a revert.
-	isPartial bool // running replicas may rely on the amount that is taken away, such as for a larger heap
-	beside    *Pin // a person's pin with AtLeast that is in force too, or nil
+	mayNeedRestart bool // running replicas may rely on the amount that is taken away, such as for a larger heap
+	floorPin       *Pin // a person's pin with AtLeast that is in force too, or nil
 }
 
 func (p *Pin) isInForce(at time.Time) bool {
@@ -65,7 +65,7 @@ func (h *History) decidingPin(r size.Resource) *Pin {
 func (f *facts) findPins() {
 	h := f.history
 	for _, r := range size.Resources {
-		if f.mayPlan(r) {
+		if f.mayOverride(r) {
 			f.pins[r] = h.decidingPin(r)
 		}
 	}
@@ -73,7 +73,7 @@ func (f *facts) findPins() {
 		isOverruled := func(s Signal) bool { return s.Time.Before(pin.Forced) }
 		drop(&h.Signals, isOverruled)
 		drop(&h.NearLimit, isOverruled)
-		drop(&h.Trouble, func(t Trouble) bool { return !t.Kind.IsCPU() && isOverruled(t.signal()) })
+		drop(&h.Incidents, func(t Incident) bool { return !t.Kind.IsCPU() && isOverruled(t.signal()) })
 	}
 }
 
@@ -90,14 +90,14 @@ func pinned(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
 		if pin := f.pins[r]; pin != nil {
 			cause := Reason{reason.Pinned, f.describePin(pin)}
-			if pin.endsPlan {
+			if pin.isRevert {
 				cause = Reason{f.endCode(r), pin.Reason}
 			}
-			floors = append(floors, Floor{Resource: r, Amount: f.pinnedAmount(r), Cause: cause, End: pin.End, notable: true, cap: uncapped})
-			if floorPin := pin.beside; floorPin != nil {
+			floors = append(floors, Floor{Resource: r, Amount: f.pinnedAmount(r), Cause: cause, End: pin.End, isAlwaysReported: true, cap: uncapped})
+			if floorPin := pin.floorPin; floorPin != nil {
 				cause = Reason{reason.Pinned, f.describePin(floorPin)}
 				floors = append(floors, Floor{
-					Resource: r, Amount: floorPin.Size.Get(r), Cause: cause, End: floorPin.End, notable: true, cap: uncapped,
+					Resource: r, Amount: floorPin.Size.Get(r), Cause: cause, End: floorPin.End, isAlwaysReported: true, cap: uncapped,
 				})
 			}
 		}
@@ -118,7 +118,7 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 	rounded := f.policy.roundUp(r, amount)
 	// A rescue counts only if it came after the service had got down to the pinned amount.
 	hasReachedPin := h.changeAt(pin.Start).Size.Get(r) <= rounded
-	for step := range stepsOf(h.lastingChanges(), r) {
+	for step := range changesOf(h.lastingChanges(), r) {
 		change := step.resize()
 		switch {
 		case !change.time.After(cmp.Or(pin.KeepsRaisesFrom, pin.Start)), change.to == change.from:
@@ -135,7 +135,7 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 
 // mayBeRescue reports whether a raise during a pin was a rescue. If the author of the raise is unknown, it is taken for a rescue unless a
 // later pin explains it. A raise with any other known cause was already pending when the pin began.
-func (h *History) mayBeRescue(raise step, pin *Pin) bool {
+func (h *History) mayBeRescue(raise resourceChange, pin *Pin) bool {
 	if raise.author() != AuthorUnknown {
 		return reason.IsOutOfMemory(raise.cause())
 	}
@@ -149,7 +149,7 @@ func (h *History) mayBeRescue(raise step, pin *Pin) bool {
 func (f *facts) describePin(pin *Pin) string {
 	var amounts, raised []string
 	for _, r := range size.Resources {
-		isBesideRevert := f.endsPlan(r) && f.pins[r].beside == pin
+		isBesideRevert := f.isReverting(r) && f.pins[r].floorPin == pin
 		if f.pins[r] != pin && !isBesideRevert {
 			continue
 		}
@@ -195,7 +195,7 @@ func capToPins(d *draft) {
 		d.explained[r] = true
 		if amount := d.pinnedAmount(r); d.Need.Get(r) > amount {
 			text := "a pin overrules that with "
-			if d.endsPlan(r) {
+			if d.isReverting(r) {
 				text = d.describeEnd(r) + ", which leaves "
 			}
 			d.setNeed(r, amount, text+Amount(r, amount))
@@ -211,14 +211,14 @@ func (f *facts) withoutOverruled(floors []Floor) []Floor {
 		code, pin := floor.Cause.Code, f.exactPin(floor.Resource)
 		isRescue := floor.Resource == size.Memory && floor.Urgent
 		switch {
-		case pin == nil, reason.IsPlanned(code):
+		case pin == nil, reason.IsOverride(code):
 		// A revert has already been checked against the floors that the service would have with its earlier size.
-		case pin.endsPlan:
+		case pin.isRevert:
 			continue
 		case isRescue && reason.IsOutOfMemory(code):
 		case code == reason.NeedsRestart: // The policy forbids the restart that a scale-down needs.
-		case pin.Forced.IsZero() && f.objects(pin, floor):
-			floor = f.againstPin(floor)
+		case pin.Forced.IsZero() && f.objectsToPin(pin, floor):
+			floor = f.limitObjectingFloor(floor)
 		case floor.kind == kindLimited: // It stays for its message, which names a shortage that needs a person.
 			floor.Amount = min(floor.Amount, f.pinnedAmount(floor.Resource))
 		default:
@@ -231,9 +231,9 @@ func (f *facts) withoutOverruled(floors []Floor) []Floor {
 
 // memoryWithoutPin returns the memory request without what a pin has added. If the service has run short of memory even with the added
 // amount, it needs that amount, and the result is the whole request.
-func (f *facts) ownMemory() int64 {
-	current, period := f.history.Current.MemoryBytes, f.underPlan[size.Memory]
-	if period == nil || !period.isPinned || f.history.hadMemoryTrouble(period) {
+func (f *facts) memoryWithoutPin() int64 {
+	current, period := f.history.Current.MemoryBytes, f.overridePeriods[size.Memory]
+	if period == nil || !period.isPinned || f.history.hadMemoryIncident(period) {
 		return current
 	}
 	return min(current, max(period.before.Request, period.byTeam.Request))
@@ -243,14 +243,14 @@ func (f *facts) ownMemory() int64 {
 // memory that it gets, so the amount that an earlier pin has added would otherwise look like a need.
 func (f *facts) withoutPinnedCache(floor Floor) Floor {
 	if floor.Cause.Code == reason.PageCache {
-		floor.Amount = min(floor.Amount, f.ownMemory())
+		floor.Amount = min(floor.Amount, f.memoryWithoutPin())
 	}
 	return floor
 }
 
 // objectsToPin reports whether a floor says that the service needs more than a pin would leave it. A floor that only holds a scale-down for
 // lack of knowledge, or that is somebody's choice, does not state a need.
-func (f *facts) objects(pin *Pin, floor Floor) bool {
+func (f *facts) objectsToPin(pin *Pin, floor Floor) bool {
 	h, r := f.history, floor.Resource
 	if floor.kind == kindHold || reason.IsChoice(floor.Cause.Code) {
 		return false
@@ -276,7 +276,7 @@ func (f *facts) pinnedCapacity(pin *Pin, r size.Resource) int64 {
 
 // limitObjectingFloor adapts a floor that objects to a pin which is not forced. Such a pin may have been large enough when it was made. The
 // returned floor keeps the service from falling to the pin, but raises nothing, since the person has not asked for more.
-func (f *facts) againstPin(floor Floor) Floor {
+func (f *facts) limitObjectingFloor(floor Floor) Floor {
 	h, r := f.history, floor.Resource
 	current := h.Current.Get(r)
 	if floor.Limit {
@@ -317,7 +317,7 @@ func (d *draft) pinnedLimit(r size.Resource, request int64) int64 {
 // restoredLimit returns the limit from before a pin, as a lower bound for the new limit, or else 0. It applies when a pin has ended under
 // which the service had too little, and the new request is at least the one from before.
 func (d *draft) restoredLimit(r size.Resource, request int64) int64 {
-	if pin := d.pins[r]; d.endsPlan(r) && pin.AtLeast && request >= pin.Size.Get(r) {
+	if pin := d.pins[r]; d.isReverting(r) && pin.AtLeast && request >= pin.Size.Get(r) {
 		return d.limitOfPin(pin, r, request)
 	}
 	return 0
@@ -331,7 +331,7 @@ func (d *draft) limitOfPin(pin *Pin, r size.Resource, request int64) int64 {
 	}
 	limit := pin.Limits.Get(r)
 	wouldBurst := limit > request
-	keepsClass := wouldBurst == d.history.bursts(r) || d.history.isBurstableAnyway(r)
+	keepsClass := wouldBurst == d.history.hasLimitAboveRequest(r) || d.history.isBurstableAnyway(r)
 	if limit >= request && keepsClass {
 		return limit
 	}
@@ -359,7 +359,7 @@ func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
 		holdsWithoutEnd := floor.kind == kindHold && floor.End.IsZero()
 		isDoubt := floor.kind == kindHold || floor.Cause.Code == reason.PageCache
 		switch {
-		case f.objects(&p, floor):
+		case f.objectsToPin(&p, floor):
 			objecting = append(objecting, f.withoutPinnedCache(floor))
 		case !isDoubt, amount == 0:
 		case holdsWithoutEnd && amount > h.Current.Get(r):

@@ -25,21 +25,21 @@ const cacheNoise = 1.05
 
 // overridePeriod is a time in which overrides have set one resource. It begins with the first change for an override. It ends when the
 // resource is back at its earlier amount, and until then its end is the present.
-type episode struct {
-	resource     size.Resource
-	before       follow.Amount // what the service had before the period
-	most         int64         // the highest limit in the period, or the highest request if there is no limit
-	first, after int           // the period is History.Changes[first:after]
-	begin, end   time.Time
-	hasNewLimit  bool          // a person has raised the limit during the period, and before.Limit is that new limit
-	byTeam       follow.Amount // what a team's minimum has raised the resource to, or less after a partial revert
-	isPinned     bool          // the latest change was for a pin, or a part of the revert after one
-	abandoned    *release      // the rolled-back release whose raise began the period, or nil
+type overridePeriod struct {
+	resource        size.Resource
+	before          follow.Amount // what the service had before the period
+	highestCapacity int64         // the highest limit in the period, or the highest request if there is no limit
+	first, after    int           // the period is History.Changes[first:after]
+	begin, end      time.Time
+	hasNewLimit     bool          // a person has raised the limit during the period, and before.Limit is that new limit
+	byTeam          follow.Amount // what a team's minimum has raised the resource to, or less after a partial revert
+	isPinned        bool          // the latest change was for a pin, or a part of the revert after one
+	abandoned       *release      // the rolled-back release whose raise began the period, or nil
 }
 
 // add notes a step, which is one change of the resource, as a part of the period.
-func (period *episode) add(s step) {
-	period.most = max(period.most, s.from.Capacity(), s.to.Capacity())
+func (period *overridePeriod) add(s resourceChange) {
+	period.highestCapacity = max(period.highestCapacity, s.from.Capacity(), s.to.Capacity())
 	switch s.cause() {
 	case reason.TeamMinimum:
 		period.byTeam, period.isPinned = s.to, false
@@ -54,20 +54,20 @@ func (period *episode) add(s step) {
 
 // findOverridePeriods goes through the past changes of each resource. It notes the period that is still open, in which the service still
 // has an amount from an override. It erases from the history each period that has ended without the service using the extra.
-func (f *facts) findEpisodes() {
+func (f *facts) findOverridePeriods() {
 	h := f.history
 	for _, r := range size.Resources {
-		var open *episode
-		var ended []*episode
-		for step := range stepsOf(h.lastingChanges(), r) {
+		var open *overridePeriod
+		var ended []*overridePeriod
+		for step := range changesOf(h.lastingChanges(), r) {
 			switch {
-			case open == nil && step.author() == AuthorPlan && step.cause() != reason.RolledBack: // A rollback only ends a period.
-				open = &episode{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
+			case open == nil && step.author() == AuthorOverride && step.cause() != reason.RolledBack: // A rollback only ends a period.
+				open = &overridePeriod{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
 				open.abandoned = f.abandonedRaise(step)
 			case open == nil:
 			case step.author() == AuthorPerson && step.raisesOnlyLimit():
 				open.before.Limit, open.hasNewLimit = step.to.Limit, true // The request is still that of the override.
-			case !open.goesOnWith(step):
+			case !open.continuesWith(step):
 				open = nil
 			case step.to == open.before && step.cause() == reason.Pinned && open.byTeam.Request > 0:
 				// `tidemark undo` has overruled a team's minimum with a pin. The period is not erased, because a second undo would then
@@ -81,11 +81,11 @@ func (f *facts) findEpisodes() {
 				open.add(step)
 			}
 		}
-		f.underPlan[r] = open
+		f.overridePeriods[r] = open
 		for _, period := range ended {
 			switch {
 			case r == size.Replicas: // Past replicas stay, as they say how much usage should have been reported.
-			case period.hasNewLimit, f.hasUsed(period): // The period has had an effect that outlasts it.
+			case period.hasNewLimit, f.hasUsedExtra(period): // The period has had an effect that outlasts it.
 			default:
 				period.erase(h.Changes)
 				period.erase(h.lasting)
@@ -94,14 +94,14 @@ func (f *facts) findEpisodes() {
 	}
 }
 
-func (s step) raisesOnlyLimit() bool {
+func (s resourceChange) raisesOnlyLimit() bool {
 	return s.to.Request == s.from.Request && s.to.Limit > s.from.Limit
 }
 
 // continuesWith reports whether a step belongs to the period. After any other step, the amount no longer comes from an override, so there
 // is nothing left to revert.
-func (period *episode) goesOnWith(s step) bool {
-	if s.author() == AuthorPlan || s.author() == AuthorTemplate {
+func (period *overridePeriod) continuesWith(s resourceChange) bool {
+	if s.author() == AuthorOverride || s.author() == AuthorTemplate {
 		return true
 	}
 	// A quota or a node may admit only a part of the raise for a release, so a step down towards the earlier amount belongs to the period
@@ -112,14 +112,14 @@ func (period *episode) goesOnWith(s step) bool {
 	if s.resource != size.Replicas || s.author() == AuthorPerson {
 		return false
 	}
-	// The guardrails may let the replicas go only a part of the way back at a time. The period has to stay open during those steps. There
+	// The guardrails may let the replicas go back only in several steps. The period has to stay open during those steps. There
 	// may be no rule that sizes the replicas, and then only the period says how many there should be.
 	low, high := min(period.before.Request, s.from.Request), max(period.before.Request, s.from.Request)
 	return low < s.to.Request && s.to.Request < high
 }
 
 // erase rewrites the changes of the period, so that the resource seems to have had its earlier amount throughout.
-func (period *episode) erase(changes []Change) {
+func (period *overridePeriod) erase(changes []Change) {
 	for i := period.first; i < period.after; i++ {
 		if change := &changes[i]; change.amount(period.resource) != (follow.Amount{}) {
 			change.setAmount(period.resource, period.before)
@@ -131,12 +131,12 @@ func (period *episode) erase(changes []Change) {
 // hasUsedExtra reports whether the amount during a period has made a difference to the service: its usage went beyond the earlier amount,
 // or it ran short. For replicas, the test is whether the earlier replicas would have had enough CPU. If the amount has made a difference,
 // the history would not be the same without the period.
-func (f *facts) hasUsed(period *episode) bool {
+func (f *facts) hasUsedExtra(period *overridePeriod) bool {
 	h := f.history
 	slots := period.slotsOf(h)
 	switch period.resource {
 	case size.Memory:
-		return h.hadMemoryTrouble(period) || f.hasUsedMemory(period, slots)
+		return h.hadMemoryIncident(period) || f.hasUsedMemory(period, slots)
 	case size.CPU:
 		return h.hasUsedCPU(period, slots)
 	default:
@@ -146,19 +146,19 @@ func (f *facts) hasUsed(period *episode) bool {
 }
 
 // slotsOf returns the usage during the period.
-func (period *episode) slotsOf(h *History) []Slot {
+func (period *overridePeriod) slotsOf(h *History) []Slot {
 	slots := h.Since(period.begin.Truncate(SlotLength))
 	return slots[:len(slots)-len(slotsFrom(slots, period.end.Unix()+1))]
 }
 
 // usageExceeds reports whether the usage in any slot was above the capacity from before the period. A single value that is even above the
 // highest capacity in the period is ignored, as it is probably wrong.
-func (period *episode) exceeds(slots []Slot, usage func(*Slot) int64) bool {
+func (period *overridePeriod) usageExceeds(slots []Slot, usage func(*Slot) int64) bool {
 	hasSkippedOne := false
 	for i := range slots {
 		switch used := usage(&slots[i]); {
 		case used <= period.before.Capacity():
-		case used > period.most && !hasSkippedOne:
+		case used > period.highestCapacity && !hasSkippedOne:
 			hasSkippedOne = true
 		default:
 			return true
@@ -168,7 +168,7 @@ func (period *episode) exceeds(slots []Slot, usage func(*Slot) int64) bool {
 }
 
 // isMeasured reports whether about half of the period or more has usage data. With less, nobody can tell what the service has used.
-func (period *episode) isMeasured(h *History) bool {
+func (period *overridePeriod) isMeasured(h *History) bool {
 	const lag = 3 // slots that may not be complete or stored yet
 	measured := 0
 	for _, slot := range period.slotsOf(h) {
@@ -177,28 +177,28 @@ func (period *episode) isMeasured(h *History) bool {
 	return 2*(measured+lag) >= int(min(period.end.Sub(period.begin), Window)/SlotLength)
 }
 
-func (period *episode) contains(t time.Time) bool {
+func (period *overridePeriod) contains(t time.Time) bool {
 	return t.After(period.begin) && !t.After(period.end)
 }
 
 // hadMemoryIncident reports whether the service ran out of memory, came near its limit, crashed, thrashed or was evicted during a period.
-func (h *History) hadMemoryTrouble(period *episode) bool {
+func (h *History) hadMemoryIncident(period *overridePeriod) bool {
 	if slices.ContainsFunc(slices.Concat(h.Signals, h.NearLimit), func(s Signal) bool { return period.contains(s.Time) }) {
 		return true
 	}
-	return slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return !t.Kind.IsCPU() && period.contains(t.Time) })
+	return slices.ContainsFunc(h.Incidents, func(t Incident) bool { return !t.Kind.IsCPU() && period.contains(t.Time) })
 }
 
 // hasUsedMemory reports whether the service has used more memory during a period than it had before. That can show in a larger setting of
 // its engine, in its resident memory, or in its page cache if that counts as need.
-func (f *facts) hasUsedMemory(period *episode, slots []Slot) bool {
+func (f *facts) hasUsedMemory(period *overridePeriod, slots []Slot) bool {
 	h, earlierCapacity := f.history, period.before.Capacity()
 	hasGrown := func(s Setting) bool {
 		isNew := s.FromEngine && period.contains(s.Time)
 		return isNew && s.Bytes > earlierCapacity
 	}
 	older := slices.DeleteFunc(slices.Clone(h.OlderUsage), func(s Slot) bool { return !period.contains(time.Unix(s.Start, 0)) })
-	if slices.ContainsFunc(h.Settings, hasGrown) || period.exceeds(append(older, slots...), func(s *Slot) int64 { return s.MemoryBytes }) {
+	if slices.ContainsFunc(h.Settings, hasGrown) || period.usageExceeds(append(older, slots...), func(s *Slot) int64 { return s.MemoryBytes }) {
 		return true
 	}
 	if !f.keepsCache() {
@@ -219,15 +219,15 @@ func (f *facts) hasUsedMemory(period *episode, slots []Slot) bool {
 }
 
 // hasUsedCPU reports whether the service was short of CPU during a period, or has used more than it had before.
-func (h *History) hasUsedCPU(period *episode, slots []Slot) bool {
+func (h *History) hasUsedCPU(period *overridePeriod, slots []Slot) bool {
 	if h.hadTemporaryCPU(period.begin, period.end) {
 		return true
 	}
-	if slices.ContainsFunc(h.Trouble, func(t Trouble) bool { return t.Kind.IsCPU() && period.contains(t.Time) }) {
+	if slices.ContainsFunc(h.Incidents, func(t Incident) bool { return t.Kind.IsCPU() && period.contains(t.Time) }) {
 		return true
 	}
 	wasThrottled := slices.ContainsFunc(slots, func(s Slot) bool { return s.ThrottledSeconds >= atLimitThrottled })
-	return wasThrottled || period.exceeds(slots, func(s *Slot) int64 { return s.CPUMillis })
+	return wasThrottled || period.usageExceeds(slots, func(s *Slot) int64 { return s.CPUMillis })
 }
 
 // hasStartedSince reports whether a replica has started after a time. A start in the same slot as that time is recognized only 20 minutes
@@ -250,17 +250,17 @@ func (h *History) hasStartedSince(since time.Time) bool {
 //
 // The argument original is the history that the facts were made from. The function decide is called with a history without the ended
 // overrides, to learn which size the service would have by now if they had never happened.
-func (f *facts) findWayBack(original *History, decide func(*History) Decision) {
-	var over []*episode
-	for _, period := range f.underPlan {
-		if period != nil && f.isOver(period) && f.mayUndo(period) {
+func (f *facts) revertEndedOverrides(original *History, decide func(*History) Decision) {
+	var over []*overridePeriod
+	for _, period := range f.overridePeriods {
+		if period != nil && f.isOver(period) && f.mayRevert(period) {
 			over = append(over, period)
 		}
 	}
 	if len(over) == 0 {
 		return
 	}
-	without := f.without(original, over)
+	without := f.historyWithout(original, over)
 	without.Pins = nil
 	wanted := decide(without).Target
 	var goesBack [3]bool
@@ -274,29 +274,29 @@ func (f *facts) findWayBack(original *History, decide func(*History) Decision) {
 			goesBack[r] = true
 		}
 	}
-	keepsOverride := func(r size.Resource) bool { return f.underPlan[r] != nil && !goesBack[r] }
+	keepsOverride := func(r size.Resource) bool { return f.overridePeriods[r] != nil && !goesBack[r] }
 	for _, period := range over {
 		// If the policy couples CPU and memory, either both are reverted or neither is.
 		if r := period.resource; !slices.ContainsFunc(f.policy.movingWith(r), keepsOverride) {
-			revert := f.wayBack(period, f.plannedAmount(r))
+			revert := f.newRevertPin(period, f.overrideAmount(r))
 			// A service that had too little under a pin may need even more than before, so its revert is only a floor.
-			revert.AtLeast = f.hasUsed(period)
-			revert.isPartial = period.abandoned != nil
-			revert.beside, f.pins[r] = f.pins[r], revert
+			revert.AtLeast = f.hasUsedExtra(period)
+			revert.mayNeedRestart = period.abandoned != nil
+			revert.floorPin, f.pins[r] = f.pins[r], revert
 		}
 	}
 }
 
 // isOver reports whether no override asks for the amount of a period any more, so that a revert is due.
-func (f *facts) isOver(period *episode) bool {
+func (f *facts) isOver(period *overridePeriod) bool {
 	r, current := period.resource, f.history.Current.Get(period.resource)
-	if f.exactPin(r) != nil || !f.mayPlan(r) {
+	if f.exactPin(r) != nil || !f.mayOverride(r) {
 		return false
 	}
-	if r == size.CPU && f.followsLoad(r) && !f.hasMinimumEnded(r) {
+	if r == size.CPU && f.followsLoad(r) && !f.hasTeamMinimumEnded(r) {
 		return false // A request that follows the load has no fixed earlier amount to return to.
 	}
-	if current > period.before.Request && f.policy.roundUp(r, f.plannedAmount(r)) >= current {
+	if current > period.before.Request && f.policy.roundUp(r, f.overrideAmount(r)) >= current {
 		return false // Another pin or minimum still asks for the current amount.
 	}
 	if f.policy.coupled() && f.policy.roundUp(r, period.before.Request) == current {
@@ -307,7 +307,7 @@ func (f *facts) isOver(period *episode) bool {
 }
 
 // mayRevert reports whether the service would do as well with the amount from before a period as it did then.
-func (f *facts) mayUndo(period *episode) bool {
+func (f *facts) mayRevert(period *overridePeriod) bool {
 	h := f.history
 	if period.hasTakenAway(h) {
 		return true // The revert is a raise, which does no harm whatever has happened since.
@@ -315,7 +315,7 @@ func (f *facts) mayUndo(period *episode) bool {
 	hasMoreMemory := period.resource == size.Memory && h.capacity(size.Memory) > period.before.Capacity()
 	// A replica that has started with the extra memory may have sized a heap or a cache for it. Under a team's minimum, every service
 	// restarts sooner or later, so there a start counts only if the engine's setting may follow the memory limit.
-	startMatters := !f.hasMinimumEnded(period.resource) || f.settingMayFollow()
+	startMatters := !f.hasTeamMinimumEnded(period.resource) || f.settingMayFollow()
 	if period.abandoned != nil {
 		// A rollback always starts replicas with the extra. Those that may rely on it keep it until they restart: see Pin.mayNeedRestart.
 		startMatters = false
@@ -325,25 +325,25 @@ func (f *facts) mayUndo(period *episode) bool {
 	}
 	// A team's minimum usually comes with a release, which restarts the replicas. A start in the first minutes of the period is recognized
 	// only later, so a minimum that is removed that soon may hide one.
-	mayHideStart := f.hasMinimumEnded(period.resource) && h.Now.Sub(period.begin) < StartTime+SlotLength
+	mayHideStart := f.hasTeamMinimumEnded(period.resource) && h.Now.Sub(period.begin) < StartTime+SlotLength
 	if hasMoreMemory && mayHideStart && f.settingNeedsRestart() {
 		return false
 	}
 	if h.Current.Get(period.resource) > period.before.Request && !period.isMeasured(h) {
 		return false
 	}
-	return period.before.Request > 0 && !f.hasUsed(period)
+	return period.before.Request > 0 && !f.hasUsedExtra(period)
 }
 
 // hasTakenAway reports whether the service has less now than before the period, as after a pin to a smaller size.
-func (period *episode) hasTakenAway(h *History) bool {
+func (period *overridePeriod) hasTakenAway(h *History) bool {
 	now := Change{Size: h.Current, Limits: h.Limits}
 	current := now.amount(period.resource)
 	return current.Request < period.before.Request && !current.Exceeds(period.before)
 }
 
 // historyWithout returns a copy of the history that the facts were made from, as if some periods had not happened.
-func (f *facts) without(original *History, periods []*episode) *History {
+func (f *facts) historyWithout(original *History, periods []*overridePeriod) *History {
 	h := *original
 	h.Changes = slices.Clone(f.history.Changes)
 	for _, period := range periods {
@@ -357,8 +357,8 @@ func (f *facts) without(original *History, periods []*episode) *History {
 
 // newRevertPin returns the pin that takes a resource back to its amount from before a period. The pin goes no lower than least, which is
 // for example what other overrides still ask for.
-func (f *facts) wayBack(period *episode, least int64) *Pin {
-	r, pin := period.resource, &Pin{Start: f.history.Now, endsPlan: true}
+func (f *facts) newRevertPin(period *overridePeriod, least int64) *Pin {
+	r, pin := period.resource, &Pin{Start: f.history.Now, isRevert: true}
 	pin.Size.Set(r, max(period.before.Request, least))
 	if r != size.Replicas && least <= period.before.Request {
 		pin.Limits.Set(r, period.before.Limit)
@@ -371,42 +371,42 @@ func (f *facts) wayBack(period *episode, least int64) *Pin {
 func (f *facts) describeEnd(r size.Resource) string {
 	switch {
 	case f.endCode(r) == reason.RolledBack:
-		return "it was raised for the release " + f.underPlan[r].abandoned.Name + ", which has been rolled back"
-	case !f.hasMinimumEnded(r):
+		return "it was raised for the release " + f.overridePeriods[r].abandoned.Name + ", which has been rolled back"
+	case !f.hasTeamMinimumEnded(r):
 		return "a pin or the policy's hours have ended"
 	case f.policy.teamsMin(r) > 0:
 		return "its team has lowered its minimum to " + Amount(r, f.policy.teamsMin(r))
 	default:
-		return "its team no longer asks for " + Amount(r, f.underPlan[r].byTeam.Request)
+		return "its team no longer asks for " + Amount(r, f.overridePeriods[r].byTeam.Request)
 	}
 }
 
 // endCode returns the reason code for the revert of a resource.
 func (f *facts) endCode(r size.Resource) string {
-	if period := f.underPlan[r]; period != nil && period.abandoned != nil {
+	if period := f.overridePeriods[r]; period != nil && period.abandoned != nil {
 		return reason.RolledBack
 	}
 	return reason.PlanEnded
 }
 
 // isReverting reports whether a resource is being taken back to its amount from before an override.
-func (f *facts) endsPlan(r size.Resource) bool { return f.pins[r] != nil && f.pins[r].endsPlan }
+func (f *facts) isReverting(r size.Resource) bool { return f.pins[r] != nil && f.pins[r].isRevert }
 
 // revertUnsizedResources handles a resource that an override has changed, and that the policy's rule does not size, which is usual for
 // replicas. It lets the rule ask for the earlier amount, even if the service has used the extra. Nothing else would ever remove the
 // replicas that were added for a sale. The result is an ordinary change, to which all floors and guardrails apply.
-func (f *facts) returnUnsized() {
-	for r, period := range f.underPlan {
+func (f *facts) revertUnsizedResources() {
+	for r, period := range f.overridePeriods {
 		if r := size.Resource(r); period != nil && !f.ruleSizes(r) {
-			f.isReturning[r] = true
+			f.revertsUnsized[r] = true
 			before := period.before.Request
-			f.rule.Set(r, before, fmt.Sprintf("its rule does not size %s, and before a pin or a minimum it had %s", r, Amount(r, before)))
+			f.ruleNeed.Set(r, before, fmt.Sprintf("its rule does not size %s, and before a pin or a minimum it had %s", r, Amount(r, before)))
 		}
 	}
 }
 
 // withoutMinHours returns a copy of the policy without its minimums for certain hours.
-func (p *Policy) withoutMinimums() *Policy {
+func (p *Policy) withoutMinHours() *Policy {
 	without := *p
 	without.MinHours = nil
 	return &without

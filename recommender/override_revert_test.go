@@ -63,7 +63,7 @@ func TestSizeFromBeforeComesBackUnlessTheExtraIsInUse(t *testing.T) {
 		"a start":          {func(c *container) { c.Starts = []time.Time{c.Now} }, false},
 		"a starting slot":  {func(c *container) { newest(c).Starting = true }, false},
 		"no samples":       {func(c *container) { c.Usage = c.Usage[:len(c.Usage)-6]; c.Usage[len(c.Usage)-1].MemoryReplicas = 0 }, false},
-		"a crash":          {func(c *container) { c.addTrouble(recommender.TroubleCrash, "db-0", 0) }, false},
+		"a crash":          {func(c *container) { c.addTrouble(recommender.IncidentCrash, "db-0", 0) }, false},
 		"a larger setting": {func(c *container) { c.report(recommender.Setting{Mode: "fixed", FromEngine: true, Bytes: 12 * gib}) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,7 +97,9 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 		p, h := drawService(t)
 		p.MinHours, p.Modes, p.Max = nil, recommender.Modes{}, size.Size{}
 		h.Pins, h.Releases, h.Autoscaler = nil, nil, recommender.Autoscaler{} // A rollback is a plan that ends, too.
-		if slices.ContainsFunc(recommender.Authors(p, h), func(authors [3]recommender.Author) bool { return slices.Contains(authors[:], recommender.AuthorPlan) }) {
+		if slices.ContainsFunc(recommender.Authors(p, h), func(authors [3]recommender.Author) bool {
+			return slices.Contains(authors[:], recommender.AuthorOverride)
+		}) {
 			t.Skip("an earlier plan may still be under way")
 		}
 		settle := func(c *container) {
@@ -175,26 +177,26 @@ func TestNoScaleDownIsMadeThatAPlanWouldSoonUndo(t *testing.T) {
 
 func TestManifestHasTheHighestMinimumAndNoPinThatEnds(t *testing.T) {
 	c := newDatabase(8192, 2048, 0)
-	require.Zero(t, c.decide().Plans)
+	require.Zero(t, c.decide().Overrides)
 	c.policy.MinHours = []recommender.Minimum{{Hours: daily(14, 20), Size: memoryOf(6144)}}
 	d := c.decide()
 	require.Equal(t, 2368*mib, d.Target.MemoryBytes)
-	require.Equal(t, 6*gib, d.Plans.Manifest.MemoryBytes)
-	require.Equal(t, 6*gib, d.Plans.ManifestLimits.MemoryBytes)
+	require.Equal(t, 6*gib, d.Overrides.Manifest.MemoryBytes)
+	require.Equal(t, 6*gib, d.Overrides.ManifestLimits.MemoryBytes)
 	require.Contains(t, reasonCodes(d), "MANIFEST_SIZE")
-	require.Equal(t, 8*gib, d.Plans.MeanCurrent.MemoryBytes)
-	require.Equal(t, (3*2368+6144)*mib/4, d.Plans.MeanRecommended.MemoryBytes)
+	require.Equal(t, 8*gib, d.Overrides.MeanCurrent.MemoryBytes)
+	require.Equal(t, (3*2368+6144)*mib/4, d.Overrides.MeanRecommended.MemoryBytes)
 
 	c.follow()
 	c.idle(2 * time.Hour)
 	c.follow()
 	d = c.decide()
-	require.Equal(t, d.Plans.MeanRecommended, d.Plans.MeanCurrent, "an agent leaves nothing to save")
+	require.Equal(t, d.Overrides.MeanRecommended, d.Overrides.MeanCurrent, "an agent leaves nothing to save")
 
 	c = pinnedDatabase(t)
-	require.Equal(t, 4*gib, c.decide().Plans.Manifest.MemoryBytes)
+	require.Equal(t, 4*gib, c.decide().Overrides.Manifest.MemoryBytes)
 	c.Pins[0].End = time.Time{}
-	require.Zero(t, c.decide().Plans, "a pin for good is in the recommended size")
+	require.Zero(t, c.decide().Overrides, "a pin for good is in the recommended size")
 }
 
 func TestUnforcedPinNeverGoesBelowAFloorThatWouldHaveRefusedIt(t *testing.T) {
@@ -258,7 +260,7 @@ func TestLimitComesBackToAServiceThatWasShortUnderAPin(t *testing.T) {
 	c.pin(recommender.Pin{Size: memoryOf(1024), Limits: size.Limits{MemoryBytes: 2 * gib}}, time.Hour)
 	require.Equal(t, 2*gib, c.follow().TargetLimits.MemoryBytes)
 	c.idle(time.Hour)
-	c.addTrouble(recommender.TroubleCrash, "db-0", 0)
+	c.addTrouble(recommender.IncidentCrash, "db-0", 0)
 	c.policy.Modes.Memory, c.Pods.StatedSetting = recommender.ModeUpOnly, ""
 	d := c.decide()
 	require.Equal(t, []int64{2 * gib, 4 * gib}, []int64{d.Target.MemoryBytes, d.TargetLimits.MemoryBytes}, reasons(d))

@@ -14,7 +14,7 @@ import (
 
 // policyDoubt returns the first of the policy's remarks that says that the policy may not be the intended one, such as TEAM_SETTING_INVALID
 // for a misspelled annotation. It returns the zero value if there is none.
-func (p *Policy) objection() Reason {
+func (p *Policy) policyDoubt() Reason {
 	for _, remark := range p.Remarks {
 		if reason.IsWait(remark.Code) {
 			return remark
@@ -29,7 +29,7 @@ func doubtfulPolicy(d *draft, r size.Resource) Reason {
 	if d.raises(r) {
 		return Reason{}
 	}
-	return d.policy.objection()
+	return d.policy.policyDoubt()
 }
 
 // addRemarks adds the remarks of the policy to the reasons.
@@ -44,13 +44,13 @@ func (d *Decision) addRemarks(p *Policy) {
 // decideDisruption decides whether applying the target may restart replicas. It forbids restarts for a service whose requests are changed
 // often and in place. It also forbids them while a setting of the team is wrong, because that setting may be the one that was meant to
 // forbid them. A rescue is exempt from both rules, and a pin that overrules the team gets what the central policy allows.
-func (d *draft) settleDisruption() {
+func (d *draft) decideDisruption() {
 	// An earlier stage has forbidden restarts for this particular change, and a pin does not lift that.
 	needsInPlace := d.Disruption != d.PolicyDisruption
 	if (d.changesInPlace() || d.onlyFollowsUsage()) && !d.IsRescue() {
 		d.Disruption = DisruptionNone
 	}
-	if d.policy.objection().Code != "" && d.Changes() && !d.IsRescue() {
+	if d.policy.policyDoubt().Code != "" && d.Changes() && !d.IsRescue() {
 		d.Disruption, d.PolicyDisruption = DisruptionNone, DisruptionNone
 	}
 	if d.resizesForPin() && !needsInPlace {

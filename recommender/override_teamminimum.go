@@ -18,7 +18,7 @@ import (
 // teamMinimum returns a floor for each minimum that the team has set, or that comes with a policy that the team has chosen.
 func teamMinimum(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
-		if amount := f.policy.teamsMin(r); amount > 0 && f.mayPlan(r) {
+		if amount := f.policy.teamsMin(r); amount > 0 && f.mayOverride(r) {
 			cause := Reason{reason.TeamMinimum, f.policy.describeMin(r, amount)}
 			floors = append(floors, Floor{Resource: r, Amount: amount, Cause: cause, cap: uncapped, evidence: amount})
 		}
@@ -48,30 +48,30 @@ func (p *Policy) withoutTeamsMin(resources ...size.Resource) *Policy {
 // doubtfulTeamMinimum returns the request to which a team's minimum has raised a resource, but only while the policy is in doubt, as when a
 // setting of the team is wrong. Otherwise it returns 0. A minimum with a typo is missing from the policy, although the team has not removed
 // it, so the service must keep that request.
-func (f *facts) doubtfulMinimum(r size.Resource) int64 {
-	if f.underPlan[r] == nil || f.policy.objection().Code == "" {
+func (f *facts) doubtfulTeamMinimum(r size.Resource) int64 {
+	if f.overridePeriods[r] == nil || f.policy.policyDoubt().Code == "" {
 		return 0
 	}
-	return f.underPlan[r].byTeam.Request
+	return f.overridePeriods[r].byTeam.Request
 }
 
 // hasTeamMinimumEnded reports whether a team's minimum has raised a resource, and has since been removed or lowered.
-func (f *facts) hasMinimumEnded(r size.Resource) bool {
-	if f.underPlan[r] == nil || f.doubtfulMinimum(r) > 0 {
+func (f *facts) hasTeamMinimumEnded(r size.Resource) bool {
+	if f.overridePeriods[r] == nil || f.doubtfulTeamMinimum(r) > 0 {
 		return false
 	}
-	if slices.ContainsFunc(f.policy.movingWith(r), func(r size.Resource) bool { return f.exactPin(r) != nil && !f.endsPlan(r) }) {
+	if slices.ContainsFunc(f.policy.movingWith(r), func(r size.Resource) bool { return f.exactPin(r) != nil && !f.isReverting(r) }) {
 		return false // The policy may lack the minimum only because a pin overrules it.
 	}
-	before := f.sizeBeforePlans()
+	before := f.sizeBeforeOverrides()
 	// The minimum has ended if the present minimums would not raise the earlier size as far as the team's minimum did.
-	return f.policy.fit(larger(f.policy.Min, before), before, everySize()).Get(r) < f.underPlan[r].byTeam.Request
+	return f.policy.fit(larger(f.policy.Min, before), before, allSizes()).Get(r) < f.overridePeriods[r].byTeam.Request
 }
 
 // sizeBeforeOverrides returns the size that the service had before pins and minimums changed it, without temporary CPU.
-func (f *facts) sizeBeforePlans() size.Size {
+func (f *facts) sizeBeforeOverrides() size.Size {
 	before := f.lastingSize()
-	for _, period := range f.underPlan {
+	for _, period := range f.overridePeriods {
 		if period != nil {
 			before.Set(period.resource, period.before.Request)
 		}
@@ -85,10 +85,10 @@ func (f *facts) sizeBeforePlans() size.Size {
 //
 // Two floors do not count here: those that hold a scale-down because the memory setting is unknown, or because the service is new. Both
 // were just as true before the minimum.
-func (f *facts) findPartOfWayBack(s *stages) {
+func (f *facts) revertTeamMinimumsPartly(s *stages) {
 	var ended []size.Resource
 	for _, r := range size.Resources {
-		if f.hasMinimumEnded(r) && f.isOver(f.underPlan[r]) && f.underPlan[r].isMeasured(f.history) {
+		if f.hasTeamMinimumEnded(r) && f.isOver(f.overridePeriods[r]) && f.overridePeriods[r].isMeasured(f.history) {
 			ended = append(ended, r)
 		}
 	}
@@ -100,15 +100,15 @@ func (f *facts) findPartOfWayBack(s *stages) {
 	})
 	ordinary := s.recommend(f, floors)
 	for _, r := range ended {
-		period, needed := f.underPlan[r], max(ordinary.Need.Get(r), ordinary.Recommended.Get(r))
+		period, needed := f.overridePeriods[r], max(ordinary.Need.Get(r), ordinary.Recommended.Get(r))
 		if max(needed, period.before.Request) >= f.lastingSize().Get(r) {
 			continue
 		}
-		revert := f.wayBack(period, needed)
-		revert.Limits, revert.isPartial = size.Limits{}, true // The service may need its present limit.
-		if needed > max(period.before.Request, f.plannedAmount(r)) {
+		revert := f.newRevertPin(period, needed)
+		revert.Limits, revert.mayNeedRestart = size.Limits{}, true // The service may need its present limit.
+		if needed > max(period.before.Request, f.overrideAmount(r)) {
 			revert.Reason = fmt.Sprintf("%s, and it keeps the %s that it needs", f.describeEnd(r), Amount(r, needed))
 		}
-		revert.beside, f.pins[r] = f.pins[r], revert
+		revert.floorPin, f.pins[r] = f.pins[r], revert
 	}
 }

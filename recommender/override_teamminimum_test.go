@@ -54,7 +54,7 @@ func TestWhatAMinimumHasAddedGoesWithIt(t *testing.T) {
 		"up-only":                    {happens: func(c *container) { c.policy.Modes.Memory = recommender.ModeUpOnly }, want: 4 * gib},
 		"observe-only":               {happens: func(c *container) { c.policy.Modes.Memory = recommender.ModeObserveOnly }, want: 32 * gib},
 		"months with a start":        {happens: func(c *container) { c.idle(70 * day); c.Starts = []time.Time{c.Now} }, want: 4 * gib},
-		"a crash long ago":           {happens: func(c *container) { c.addTrouble(recommender.TroubleCrash, "db-0", 0); c.idle(30 * day) }, want: 4 * gib},
+		"a crash long ago":           {happens: func(c *container) { c.addTrouble(recommender.IncidentCrash, "db-0", 0); c.idle(30 * day) }, want: 4 * gib},
 		"a part is in use":           {happens: func(c *container) { uses(c, 10*gib); c.idle(9 * day) }, want: 11776 * mib},
 		"all is in use":              {happens: func(c *container) { uses(c, 27*gib); c.idle(9 * day) }, want: 32 * gib},
 		"a larger setting":           {happens: func(c *container) { c.report(recommender.Setting{Mode: "fixed", FromEngine: true, Bytes: 12 * gib}) }, want: 15 * gib},
@@ -121,10 +121,10 @@ func TestMinimumThatHasAddedNothingTakesNothing(t *testing.T) {
 func TestExportsAndSavingsCountATeamsMinimum(t *testing.T) {
 	c := newRedis()
 	c.raiseForTeam(t, size.Memory, 8*gib)
-	require.Zero(t, c.decide().Plans, "it is in the recommended size")
+	require.Zero(t, c.decide().Overrides, "it is in the recommended size")
 	c.pin(recommender.Pin{Size: memoryOf(16384)}, time.Hour)
 	c.follow()
-	plans := c.decide().Plans
+	plans := c.decide().Overrides
 	require.Equal(t, 8*gib, plans.Manifest.MemoryBytes)
 	require.Equal(t, plans.MeanRecommended, plans.MeanCurrent)
 }

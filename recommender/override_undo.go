@@ -32,11 +32,11 @@ func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin
 	explained := *h
 	explained.Changes = withPastTargets(p, h, targets)
 	f := newFacts(p, explained)
-	var found [3]undone
-	var newest undone
+	var found [3]resourceUndo
+	var newest resourceUndo
 	for _, r := range size.Resources {
 		if r != size.CPU || !f.followsLoad(r) {
-			found[r] = f.findUndone(r, targets, since)
+			found[r] = f.findResourceUndo(r, targets, since)
 		}
 		if found[r].last.After(newest.last) {
 			newest = found[r]
@@ -64,7 +64,7 @@ func (f *facts) isPinnedAbove(r size.Resource, amount int64) bool {
 }
 
 // resourceUndo says how to undo Tidemark's last change of one resource.
-type undone struct {
+type resourceUndo struct {
 	resource size.Resource
 	last     time.Time     // the time of Tidemark's last step; zero if there is none
 	before   follow.Amount // the amount to restore; zero if somebody else has changed the resource since
@@ -74,7 +74,7 @@ type undone struct {
 // belongsTo reports whether the last step of this resource and a later step of another resource are parts of one change. The time alone
 // does not tell: the resources of one target may arrive one after the other, but so may two separate changes. They are one change if the
 // target of the earlier step has already asked for the later step too.
-func (u undone) belongsTo(later undone) bool {
+func (u resourceUndo) belongsTo(later resourceUndo) bool {
 	if u.last.Equal(later.last) {
 		return true
 	}
@@ -90,9 +90,9 @@ func (u undone) belongsTo(later undone) bool {
 // findResourceUndo goes backwards through the steps of a resource, to find the amount from before Tidemark's changes. It passes all of
 // Tidemark's steps after since. If since is zero, it passes only the steps that led to the last target. It never goes back before a step
 // that somebody else has made.
-func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Time) (found undone) {
-	steps := slices.Collect(stepsOf(f.history.lastingChanges(), r))
-	matches := matchPast(steps, targets)
+func (f *facts) findResourceUndo(r size.Resource, targets []PastTarget, since time.Time) (found resourceUndo) {
+	steps := slices.Collect(changesOf(f.history.lastingChanges(), r))
+	matches := matchPastTargets(steps, targets)
 	// The goal of a step is the request in its target, or else the request that the step has reached.
 	goalOf := func(i int) int64 { return cmp.Or(matches[i].Goal.Request, steps[i].to.Request) }
 	var goal int64
@@ -103,7 +103,7 @@ func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Tim
 			author = AuthorTidemark // It can be undone, as the person on call has no other way to end a team's minimum.
 		}
 		switch {
-		case author == AuthorPlan, author == AuthorTemplate, step.cause() == reason.OwnersSize, step.cause() == reason.Routine:
+		case author == AuthorOverride, author == AuthorTemplate, step.cause() == reason.OwnersSize, step.cause() == reason.Routine:
 			continue
 		case step.change.Time.Before(since):
 			return found
@@ -112,9 +112,9 @@ func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Tim
 		case author != AuthorTidemark:
 			return found
 		case isReplaced:
-			return undone{resource: r, last: step.change.Time, target: targetAt(targets, matches[i].Time)}
+			return resourceUndo{resource: r, last: step.change.Time, target: targetAt(targets, matches[i].Time)}
 		case found.last.IsZero():
-			found, goal = undone{r, step.change.Time, step.from, targetAt(targets, matches[i].Time)}, goalOf(i)
+			found, goal = resourceUndo{r, step.change.Time, step.from, targetAt(targets, matches[i].Time)}, goalOf(i)
 		case !since.IsZero(), isPartOfTheWay(step, goalOf(i), goal):
 			found.before = step.from
 		default:
@@ -125,7 +125,7 @@ func (f *facts) findUndone(r size.Resource, targets []PastTarget, since time.Tim
 }
 
 // isPartOfTheWay reports whether a step had the same goal as a later step, and has stopped short of that goal.
-func isPartOfTheWay(s step, ownGoal, laterGoal int64) bool {
+func isPartOfTheWay(s resourceChange, ownGoal, laterGoal int64) bool {
 	return ownGoal == laterGoal && s.to.Request != laterGoal
 }
 
@@ -139,7 +139,7 @@ func targetAt(targets []PastTarget, at time.Time) PastTarget {
 
 // matchPastTargets returns, for each step of one resource, the target that the step has followed. A PastTarget has neither limits nor a
 // cause, so only requests are compared, and each target gets the neutral cause POLICY_SIZE.
-func matchPast(steps []step, past []PastTarget) []follow.Match {
+func matchPastTargets(steps []resourceChange, past []PastTarget) []follow.Match {
 	if len(steps) == 0 {
 		return nil
 	}
@@ -147,7 +147,7 @@ func matchPast(steps []step, past []PastTarget) []follow.Match {
 	var targets follow.Targets
 	for _, t := range past {
 		if goal := t.Target.Get(r); goal > 0 && goal != t.Current.Get(r) {
-			targets.Offered = append(targets.Offered, follow.Target{
+			targets.ForAgents = append(targets.ForAgents, follow.Target{
 				Time: t.Time, Cause: reason.PolicySize, Current: follow.Amount{Request: t.Current.Get(r)}, Goal: follow.Amount{Request: goal},
 			})
 		}
@@ -168,11 +168,11 @@ func matchPast(steps []step, past []PastTarget) []follow.Match {
 func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
 	changes := withAuthors(p, h)
 	for _, r := range size.Resources {
-		steps := slices.Collect(stepsOf(changes, r))
-		for i, match := range matchPast(steps, targets) {
+		steps := slices.Collect(changesOf(changes, r))
+		for i, match := range matchPastTargets(steps, targets) {
 			step := steps[i]
 			lacksCause := !step.change.TargetsKnown && step.cause() == ""
-			if lacksCause && step.author() != AuthorPlan {
+			if lacksCause && step.author() != AuthorOverride {
 				step.change.setCause(r, match.Cause)
 			}
 		}

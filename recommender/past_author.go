@@ -26,7 +26,7 @@ const (
 	AuthorUnknown                // nothing shows who it was, as for a scale-down that no target explains
 	AuthorPerson                 // a person or their tools chose the size, or took it back with an undo
 	AuthorTidemark               // the change follows a recommendation, whoever has applied that
-	AuthorPlan                   // a pin, a minimum for certain hours or a team's minimum has begun or ended
+	AuthorOverride               // a pin, a minimum for certain hours or a team's minimum has begun or ended
 	AuthorTemplate               // new pods fell back to an earlier size, which nobody chose
 )
 
@@ -43,35 +43,37 @@ func Authors(p *Policy, h *History) [][3]Author {
 func withAuthors(p *Policy, h *History) []Change {
 	changes := slices.Clone(h.Changes)
 	for _, r := range size.Resources {
-		g := guesser{policy: p, history: h}
-		for rc := range authoredSteps(changes, r) {
+		g := authorGuesser{policy: p, history: h}
+		for rc := range changesWithAuthors(changes, r) {
 			if rc.author() == AuthorUnknown || rc.mayBeFallback() {
 				rc.change.authors[r] = g.guess(rc)
 			}
-			g.note(rc)
+			g.remember(rc)
 		}
 	}
 	return changes
 }
 
 // resourceChange is what one Change did to the request and the limit of one resource.
-type step struct {
+type resourceChange struct {
 	resource size.Resource
 	index    int // of change in the list of changes
 	change   *Change
 	from, to follow.Amount
 	// hasKnownTargets says that the targets of that time are known, so the change would have a cause if Tidemark had made it.
-	isOnRecord bool
+	hasKnownTargets bool
 }
 
-func (rc step) author() Author { return rc.change.authors[rc.resource] }
+func (rc resourceChange) author() Author { return rc.change.authors[rc.resource] }
 
-func (rc step) cause() string { return rc.change.cause(rc.resource) }
+func (rc resourceChange) cause() string { return rc.change.cause(rc.resource) }
 
-func (rc step) resize() resize { return resize{rc.change.Time, rc.from.Request, rc.to.Request} }
+func (rc resourceChange) resize() resize {
+	return resize{rc.change.Time, rc.from.Request, rc.to.Request}
+}
 
 // raises reports whether the change adds anything. Removing a limit counts as a raise.
-func (rc step) raises() bool {
+func (rc resourceChange) raises() bool {
 	if rc.from.Limit > 0 && rc.to.Limit == 0 {
 		return rc.change.Limits.Known
 	}
@@ -92,8 +94,8 @@ func (c *Change) setAmount(r size.Resource, amount follow.Amount) {
 
 // changesOf yields the changes of one resource, oldest first. A service that is stopped and started again has not changed, and neither has
 // one whose limits only become known or unknown.
-func stepsOf(changes []Change, r size.Resource) iter.Seq[step] {
-	return func(yield func(step) bool) {
+func changesOf(changes []Change, r size.Resource) iter.Seq[resourceChange] {
+	return func(yield func(resourceChange) bool) {
 		var before *Change
 		hasCauses := false
 		for i := range changes {
@@ -103,7 +105,7 @@ func stepsOf(changes []Change, r size.Resource) iter.Seq[step] {
 				continue
 			}
 			if before != nil && differ(before, change, r) {
-				if !yield(step{r, i, change, before.amount(r), change.amount(r), change.TargetsKnown || hasCauses}) {
+				if !yield(resourceChange{r, i, change, before.amount(r), change.amount(r), change.TargetsKnown || hasCauses}) {
 					return
 				}
 			}
@@ -120,9 +122,9 @@ func differ(a, b *Change, r size.Resource) bool {
 }
 
 // changesWithAuthors is like changesOf, but first writes into each change the author that follows from its origin and cause.
-func authoredSteps(changes []Change, r size.Resource) iter.Seq[step] {
-	return func(yield func(step) bool) {
-		for rc := range stepsOf(changes, r) {
+func changesWithAuthors(changes []Change, r size.Resource) iter.Seq[resourceChange] {
+	return func(yield func(resourceChange) bool) {
+		for rc := range changesOf(changes, r) {
 			rc.change.authors[r] = rc.storedAuthor()
 			if !yield(rc) {
 				return
@@ -132,20 +134,20 @@ func authoredSteps(changes []Change, r size.Resource) iter.Seq[step] {
 }
 
 // storedAuthor returns the author as far as the stored origin and cause tell.
-func (rc step) storedAuthor() Author {
+func (rc resourceChange) storedAuthor() Author {
 	isReplicas := rc.resource == size.Replicas // The origin is about CPU and memory, and autoscalers change replicas all day.
 	switch origin := rc.change.Origin; {
 	case origin == OriginTemplate && !isReplicas:
 		return AuthorTemplate
 	case rc.cause() == reason.OwnersSize:
 		return AuthorPerson
-	case reason.IsPlanned(rc.cause()):
-		return AuthorPlan
+	case reason.IsOverride(rc.cause()):
+		return AuthorOverride
 	case rc.cause() != "":
 		return AuthorTidemark
 	case origin == OriginOwner:
 		return AuthorPerson
-	case isReplicas, !rc.isOnRecord:
+	case isReplicas, !rc.hasKnownTargets:
 		return AuthorUnknown
 	case rc.raises():
 		// No target of Tidemark's explains the raise.
@@ -157,7 +159,7 @@ func (rc step) storedAuthor() Author {
 
 // mayBeFallback reports whether the change is attributed to a person only because nothing else is known about it. It may then really come
 // from new pods that fell back to the size in their template.
-func (rc step) mayBeFallback() bool {
+func (rc resourceChange) mayBeFallback() bool {
 	hasEvidence := rc.cause() != "" || rc.change.Origin != ""
 	return rc.author() == AuthorPerson && !hasEvidence
 }

@@ -54,7 +54,7 @@ func TestAuthorFollowsFromWhatIsStoredWithAChange(t *testing.T) {
 	ours := memoryFor(reason.NeedsMoreMemory)
 	checkAuthors(t, size.Memory, map[string]authorCase{
 		"a target explains it":       {story{getsMemory(2, ours)}, recommender.AuthorTidemark},
-		"a pin explains it":          {story{getsMemory(2, memoryFor(reason.Pinned))}, recommender.AuthorPlan},
+		"a pin explains it":          {story{getsMemory(2, memoryFor(reason.Pinned))}, recommender.AuthorOverride},
 		"a template":                 {story{getsMemory(2, fallenBack)}, recommender.AuthorTemplate},
 		"an edit that lowers it":     {story{getsMemory(0.5, edited)}, recommender.AuthorPerson},
 		"an unexplained raise":       {story{getsMemory(2, unexplained)}, recommender.AuthorPerson},
@@ -111,7 +111,7 @@ func TestReturnToAnEarlierSizeIsAFallbackOnlyIfNobodyCanHaveWantedIt(t *testing.
 
 func TestRaiseOfCPUWithoutARecordIsOursOnlyAsAnAnswerToASignal(t *testing.T) {
 	gets := func(millis int64) func(*container) { return getsCPU(millis, unrecorded) }
-	isThrottled := func(c *container) { c.signalCPU(recommender.TroubleThrottled, c.Limits.CPUMillis) }
+	isThrottled := func(c *container) { c.signalCPU(recommender.IncidentThrottled, c.Limits.CPUMillis) }
 	checkAuthors(t, size.CPU, map[string]authorCase{
 		"after a signal":           {story{isThrottled, gets(2000)}, recommender.AuthorTidemark},
 		"beyond any answer":        {story{isThrottled, gets(9000)}, recommender.AuthorPerson},
@@ -141,7 +141,7 @@ func TestChangeWithoutARecordBelongsToAPlanOnlyIfItFitsOne(t *testing.T) {
 		}
 	}
 	hasMaximum := func(c *container) { c.policy.Max.CPUMillis, c.policy.SoftMax[size.CPU] = 3000, false }
-	const plan, unknown = recommender.AuthorPlan, recommender.AuthorUnknown
+	const plan, unknown = recommender.AuthorOverride, recommender.AuthorUnknown
 	checkAuthors(t, size.CPU, map[string]authorCase{
 		"up to a pin":                 {story{pinsCPU(4000), gets(4000)}, plan},
 		"a part of the way":           {story{pinsCPU(4000), gets(2000)}, plan},
@@ -243,14 +243,14 @@ func TestPastTargetsExplainOnlyChangesWithoutARecord(t *testing.T) {
 func TestRaiseByHandDuringASurgeHasOneAuthor(t *testing.T) {
 	for name, isKnown := range map[string]bool{"with the targets": true, "without": false} {
 		p := newLoadedPod(t, "balanced", 1000, 1000)
-		p.signalCPU(recommender.TroubleThrottled, 1000)
+		p.signalCPU(recommender.IncidentThrottled, 1000)
 		require.EqualValues(t, 2000, p.decide().Target.CPUMillis)
 		p.wait(5 * time.Minute)
 		p.resize(has(10, 1, 1), size.Limits{Known: true, CPUMillis: 10_000, MemoryBytes: gib}, "")
 		p.Changes[1].TargetsKnown = isKnown
 		require.Equal(t, recommender.AuthorPerson, p.lastAuthor(size.CPU), name)
 
-		p.signalCPU(recommender.TroubleThrottled, 10_000)
+		p.signalCPU(recommender.IncidentThrottled, 10_000)
 		require.EqualValues(t, 20_000, p.decide().Target.CPUMillis, "%s: the cap counts from the person's size", name)
 	}
 }

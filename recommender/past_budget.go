@@ -23,52 +23,52 @@ const (
 
 // memoryBudget says how far memory may be raised. Nothing of it is stored: each decision computes it anew, by replaying the service's
 // signals and changes in the order of their times.
-type budget struct {
+type memoryBudget struct {
 	policy  *Policy
 	history *History
 	advised bool // the rule passes on the advice of an outside recommender
 
-	capacity int64  // what the service had at the point that the replay has reached
-	owners   int64  // what a person last chose
-	anchor   int64  // what the caps count from: the capacity that a person or a kill last set, at least the owner's
-	floor    int64  // the least capacity that all kills so far demand
-	nearAt   int64  // the limit of the latest near-limit signal
-	thrashAt int64  // the limit at which the service last thrashed, because its page cache was too small
-	lowered  resize // the scale-down from the highest capacity within the last 8 days
+	capacity       int64  // what the service had at the point that the replay has reached
+	ownersCapacity int64  // what a person last chose
+	anchor         int64  // what the caps count from: the capacity that a person or a kill last set, at least the owner's
+	killFloor      int64  // the least capacity that all kills so far demand
+	nearLimitAt    int64  // the limit of the latest near-limit signal
+	thrashedAt     int64  // the limit at which the service last thrashed, because its page cache was too small
+	scaleDown      resize // the scale-down from the highest capacity within the last 8 days
 	series
 }
 
 // series is a series of raises that share one cap. It begins with a kill, or with any raise by Tidemark. It ends when a person sets a size,
 // or after 8 days without a kill. The zero value means that no series is under way.
 type series struct {
-	base      int64 // the capacity before its first raise, or the owner's if that is more
-	begun     time.Time
-	renewed   time.Time // its beginning, or its latest kill
-	killedAt  int64     // the highest capacity at a kill
-	loopUntil time.Time // a kill at a higher capacity before then is a crash loop
-	doubled   int64     // twice the capacity at the latest kill in a crash loop, within the cap
+	base           int64 // the capacity before its first raise, or the owner's if that is more
+	begun          time.Time
+	renewed        time.Time // its beginning, or its latest kill
+	killedAt       int64     // the highest capacity at a kill
+	loopUntil      time.Time // a kill at a higher capacity before then is a crash loop
+	crashLoopFloor int64     // twice the capacity at the latest kill in a crash loop, within the cap
 }
 
 // memoryBudget returns the budget as it is now.
-func (f *facts) budget() *budget {
+func (f *facts) memoryBudget() *memoryBudget {
 	if f.cachedBudget == nil {
-		f.cachedBudget = newBudget(f)
+		f.cachedBudget = newMemoryBudget(f)
 	}
 	return f.cachedBudget
 }
 
-func newBudget(f *facts) *budget {
+func newMemoryBudget(f *facts) *memoryBudget {
 	h := f.history
-	b := &budget{policy: f.policyForLimits, history: h, advised: f.rule.Advised, capacity: h.capacity(size.Memory)}
+	b := &memoryBudget{policy: f.policyForLimits, history: h, advised: f.ruleNeed.Advised, capacity: h.capacity(size.Memory)}
 	changes := h.chosenChanges()
 	if len(changes) > 0 {
 		b.capacity = changes[0].capacity(size.Memory)
 	}
-	b.owners = b.capacity
+	b.ownersCapacity = b.capacity
 	if len(changes) > 0 && changes[0].Origin != OriginOwner {
-		b.owners = max(b.owners, h.Original.capacity(size.Memory))
+		b.ownersCapacity = max(b.ownersCapacity, h.Original.capacity(size.Memory))
 	}
-	b.anchor = b.owners
+	b.anchor = b.ownersCapacity
 
 	type event struct {
 		time  time.Time
@@ -79,11 +79,11 @@ func newBudget(f *facts) *budget {
 		events = append(events, event{h.replayTime(signal, changes), func() { b.addKill(signal) }})
 	}
 	for _, signal := range h.NearLimit {
-		events = append(events, event{h.replayTime(signal, changes), func() { b.nearAt = h.MemoryAt(signal) }})
+		events = append(events, event{h.replayTime(signal, changes), func() { b.nearLimitAt = h.MemoryAt(signal) }})
 	}
-	for _, incident := range h.troubleOf(TroubleThrashing, time.Time{}, h.Now) {
+	for _, incident := range h.incidentsOf(IncidentThrashing, time.Time{}, h.Now) {
 		signal := incident.signal()
-		events = append(events, event{h.replayTime(signal, changes), func() { b.thrashAt = h.MemoryAt(signal) }})
+		events = append(events, event{h.replayTime(signal, changes), func() { b.thrashedAt = h.MemoryAt(signal) }})
 	}
 	for _, change := range changes {
 		events = append(events, event{change.Time, func() { b.addChange(change) }})
@@ -113,15 +113,15 @@ func (h *History) replayTime(signal Signal, changes []Change) time.Time {
 
 // cap returns the most that any evidence may ask for. The cap of the series is not enough: a series ends after 8 days, but a wrong memory
 // setting may be reported for ever, and would begin one series after another. So only kills take a service beyond eight times its anchor.
-func (b *budget) cap() int64 {
+func (b *memoryBudget) cap() int64 {
 	return min(b.seriesCap(), b.grownFrom(b.anchor))
 }
 
 // seriesCap returns the most that the series may reach.
-func (b *budget) seriesCap() int64 { return b.grownFrom(b.base) }
+func (b *memoryBudget) seriesCap() int64 { return b.grownFrom(b.base) }
 
 // grownFrom returns how far raises may take a capacity. One raise is always allowed, however coarse the policy's sizes are.
-func (b *budget) grownFrom(capacity int64) int64 {
+func (b *memoryBudget) grownFrom(capacity int64) int64 {
 	if capacity == 0 {
 		return uncapped
 	}
@@ -129,64 +129,64 @@ func (b *budget) grownFrom(capacity int64) int64 {
 }
 
 // capWithoutKill returns the most that the service may get until it is killed.
-func (b *budget) capWithoutKill() int64 {
+func (b *memoryBudget) capWithoutKill() int64 {
 	return min(b.seriesCap(), b.policy.roundMemoryDown(maxGrowthWithoutKill*b.anchor))
 }
 
 // expire forgets the series and the scale-down once they are more than 8 days old.
-func (b *budget) expire(now time.Time) {
+func (b *memoryBudget) expire(now time.Time) {
 	if now.Sub(b.renewed) > Window {
 		b.series = series{}
 	}
-	if now.Sub(b.lowered.time) > Window {
-		b.lowered = resize{}
+	if now.Sub(b.scaleDown.time) > Window {
+		b.scaleDown = resize{}
 	}
 }
 
 // beginSeries begins a series unless one is under way.
-func (b *budget) begin(base int64, at time.Time) {
+func (b *memoryBudget) beginSeries(base int64, at time.Time) {
 	if b.base == 0 {
-		b.series = series{base: max(base, b.owners), begun: at, renewed: at}
+		b.series = series{base: max(base, b.ownersCapacity), begun: at, renewed: at}
 	}
 }
 
 // addKill adds a kill or a refusal.
-func (b *budget) addKill(signal Signal) {
+func (b *memoryBudget) addKill(signal Signal) {
 	limit := b.history.MemoryAt(signal)
-	b.begin(max(limit, b.capacity), signal.Time)
+	b.beginSeries(max(limit, b.capacity), signal.Time)
 	b.renewed = signal.Time
 	// A full node or a quota may have allowed only a part of the last raise. A kill at that partial size does not show that the whole raise
 	// is too little.
-	demanded := max(b.floor, b.doubled)
+	demanded := max(b.killFloor, b.crashLoopFloor)
 	hadWholeRaise := limit >= demanded || nearly(limit, demanded)
-	b.floor = max(b.floor, limit, min(times(clearance, limit), b.seriesCap()))
+	b.killFloor = max(b.killFloor, limit, min(times(clearance, limit), b.seriesCap()))
 	// The kubelet waits longer before each restart, so small raises would take very long to end a crash loop. Memory is doubled instead.
 	restarts := signal.Kill || b.history.exitsWhenFull
 	isHigher := limit > b.killedAt && !nearly(limit, b.killedAt)
 	isInLoop := restarts && !signal.Time.After(b.loopUntil)
 	if isHigher && isInLoop && hadWholeRaise {
-		b.doubled = min(2*limit, b.seriesCap())
+		b.crashLoopFloor = min(2*limit, b.seriesCap())
 	}
 	b.killedAt, b.loopUntil = max(b.killedAt, limit), signal.Time.Add(crashLoopWindow)
 }
 
 // addChange replays a change of the memory capacity, and moves the caps according to its cause.
-func (b *budget) addChange(change Change) {
+func (b *memoryBudget) addChange(change Change) {
 	from, to := b.capacity, change.capacity(size.Memory)
 	if to == from {
 		return
 	}
 	switch b.causeOf(&change) {
 	case byPerson:
-		b.owners, b.anchor, b.series = to, to, series{}
+		b.ownersCapacity, b.anchor, b.series = to, to, series{}
 	case byUncapped:
 		b.anchor, b.series = to, series{}
 		// If the targets of that time are unknown, as in the oldest stored history, the raise may have been a person's. But a raise that is
 		// known to be Tidemark's must not become the owner's size, or the caps would still count from it long after it has been taken back.
 		if change.authors[size.Memory] != AuthorTidemark {
-			b.owners = max(b.owners, to)
+			b.ownersCapacity = max(b.ownersCapacity, to)
 		}
-	case byPlan: // The caps count from a pin or a minimum for as long as it lasts.
+	case byOverride: // The caps count from a pin or a minimum for as long as it lasts.
 		b.anchor, b.series = to, series{}
 	case byScaleDown:
 		b.anchor = min(b.anchor, to)
@@ -194,7 +194,7 @@ func (b *budget) addChange(change Change) {
 		b.anchor = to
 		// The raise has undone a scale-down. A series that began with that scale-down or later has counted from a size that was too small,
 		// and so has one whose cap is below the restored size.
-		if b.begun.After(b.lowered.time.Add(-rolloutTime)) || !b.isWithin(&change, b.seriesCap()) {
+		if b.begun.After(b.scaleDown.time.Add(-rolloutTime)) || !b.isWithin(&change, b.seriesCap()) {
 			b.series = series{}
 		}
 	case byKill:
@@ -203,16 +203,16 @@ func (b *budget) addChange(change Change) {
 			b.loopUntil = change.Time.Add(crashLoopWindow)
 		}
 	case byUsage:
-		b.begin(from, change.Time)
+		b.beginSeries(from, change.Time)
 		if !b.isWithin(&change, b.capWithoutKill()) {
 			// Usage gets beyond this cap only if it grows slowly, so it does not come from a cache.
 			b.anchor = to
 		}
 	case byOtherFloor:
-		b.begin(from, change.Time)
+		b.beginSeries(from, change.Time)
 	}
-	if to < from && from >= b.lowered.from {
-		b.lowered = resize{change.Time, from, to}
+	if to < from && from >= b.scaleDown.from {
+		b.scaleDown = resize{change.Time, from, to}
 	}
-	b.capacity, b.anchor = to, max(b.anchor, b.owners)
+	b.capacity, b.anchor = to, max(b.anchor, b.ownersCapacity)
 }

@@ -19,7 +19,7 @@ type changeCause int
 
 const (
 	byPerson     changeCause = iota // a change whose author is a person
-	byPlan                          // a raise for a pin or a minimum for certain hours
+	byOverride                      // a raise for a pin or a minimum for certain hours
 	byUncapped                      // no capped cause explains it; it may be for the policy's minimum or an outside recommender
 	byScaleDown                     // a scale-down that Tidemark has made, or may have made
 	byRevert                        // a raise that undoes a scale-down
@@ -30,13 +30,13 @@ const (
 
 // causeOf returns the cause of the next change in the replay. A stored reason code that is not listed here counts against the caps, so that
 // a new kind of raise cannot escape them.
-func (b *budget) causeOf(change *Change) changeCause {
+func (b *memoryBudget) causeOf(change *Change) changeCause {
 	switch to, author := change.capacity(size.Memory), change.authors[size.Memory]; {
 	case author == AuthorPerson:
 		return byPerson
-	case author == AuthorPlan && to > b.capacity:
-		return byPlan
-	case author == AuthorUnknown && to < min(b.capacity, b.floor): // Tidemark would not have gone below a kill.
+	case author == AuthorOverride && to > b.capacity:
+		return byOverride
+	case author == AuthorUnknown && to < min(b.capacity, b.killFloor): // Tidemark would not have gone below a kill.
 		return byUncapped
 	case to < b.capacity:
 		return byScaleDown
@@ -53,13 +53,13 @@ func (b *budget) causeOf(change *Change) changeCause {
 		return byRevert
 	case reason.NeedsMoreMemory, reason.MemoryUsed, reason.LimitAbovePeak:
 		hasNoCap := b.advised || change.Limits.MemoryBytes == 0
-		if hasNoCap || b.isWithin(change, b.lowered.from) {
+		if hasNoCap || b.isWithin(change, b.scaleDown.from) {
 			// A raise for usage has no cap if it is advised, if there is no limit, or if it only undoes a scale-down.
 			return b.guessCause(change)
 		}
 		return byUsage
 	}
-	if b.capacity < b.floor { // A kill was still waiting for its raise, so this raise has answered that too.
+	if b.capacity < b.killFloor { // A kill was still waiting for its raise, so this raise has answered that too.
 		return byKill
 	}
 	return byOtherFloor
@@ -67,7 +67,7 @@ func (b *budget) causeOf(change *Change) changeCause {
 
 // guessCause returns the cause of a raise whose stored reason code is missing, or does not tell whether a cap applies. It compares the
 // raise with what each kind of evidence at that time would have led to. It says nothing about the author, which past_author.go has decided.
-func (b *budget) guessCause(change *Change) changeCause {
+func (b *memoryBudget) guessCause(change *Change) changeCause {
 	from, peak := b.capacity, b.history.memoryPeakUntil(change.Time)
 	isUpTo := func(need int64) bool { return b.isWithin(change, b.roundUp(change, need)) }
 	// matchesNeed reports whether a need between least and most would have led to this raise.
@@ -79,13 +79,13 @@ func (b *budget) guessCause(change *Change) changeCause {
 		return isUpTo(most) && b.isWithin(change, b.cap())
 	}
 	isForgotten := b.history.Now.Sub(change.Time) > week // The usage of that time is no longer known.
-	wasBusy := peak > times(busyMemory, from) || nearly(b.nearAt, from)
+	wasBusy := peak > times(busyMemory, from) || nearly(b.nearLimitAt, from)
 	mayHaveBeenBusy := wasBusy || isForgotten
 	isForUsage := mayHaveBeenBusy && isUpTo(times(mostHeadroom, from))
 	// In a crash loop, kills and sizes may be reported out of order, so the kill that caused a raise may come later in the replay.
 	isInCrashLoop := change.Time.Before(b.loopUntil) && !isForUsage
-	answersKill := from < b.floor && isUpTo(2*b.floor)
-	hasOnlyThrashed := from >= b.floor && nearly(b.thrashAt, from)
+	answersKill := from < b.killFloor && isUpTo(2*b.killFloor)
+	hasOnlyThrashed := from >= b.killFloor && nearly(b.thrashedAt, from)
 	used := times(b.limitRatio(change), peak)
 	hasFilledLimit := change.Limits.MemoryBytes > 0 && used > times(fullMemory, from)
 	switch {
@@ -99,7 +99,7 @@ func (b *budget) guessCause(change *Change) changeCause {
 		return byOtherFloor
 	case isForUsage:
 		return byUsage
-	case b.isWithin(change, b.lowered.from):
+	case b.isWithin(change, b.scaleDown.from):
 		return byRevert
 	case hasFilledLimit && matchesNeed(from, times(mostHeadroom, used)):
 		return byUsage
@@ -109,7 +109,7 @@ func (b *budget) guessCause(change *Change) changeCause {
 }
 
 // limitRatio returns the memory limit of a change divided by its request, if the policy keeps that ratio. Otherwise it returns 1.
-func (b *budget) limitRatio(change *Change) float64 {
+func (b *memoryBudget) limitRatio(change *Change) float64 {
 	if b.policy.Limits != LimitsRatio || change.Size.MemoryBytes == 0 {
 		return 1
 	}
@@ -117,14 +117,14 @@ func (b *budget) limitRatio(change *Change) float64 {
 }
 
 // roundUp returns the capacity that a need leads to. If the limit keeps its ratio, it is the request that is rounded.
-func (b *budget) roundUp(change *Change, need int64) int64 {
+func (b *memoryBudget) roundUp(change *Change, need int64) int64 {
 	ratio := b.limitRatio(change)
 	return times(ratio, b.policy.roundUp(size.Memory, times(1/ratio, need)))
 }
 
 // isWithin reports whether a change goes no higher than most. A limit that is only one step above its request was put there to keep the
 // pod's QoS class, so the request is compared instead.
-func (b *budget) isWithin(change *Change, most int64) bool {
+func (b *memoryBudget) isWithin(change *Change, most int64) bool {
 	capacity, request := change.capacity(size.Memory), change.Size.MemoryBytes
 	if gap := capacity - request; gap > 0 && gap <= b.policy.limitGap(size.Memory) {
 		return request <= most
@@ -136,7 +136,7 @@ func (b *budget) isWithin(change *Change, most int64) bool {
 // the capacity as a wrong measurement, and so does this function. The exception is a slot (ten minutes of usage) that had not ended at that
 // time: it may still have had any lower value, which did count.
 func (h *History) memoryPeakUntil(end time.Time) int64 {
-	slots := h.until(end.Add(time.Second)).Usage
+	slots := h.asOf(end.Add(time.Second)).Usage
 	peak := h.memoryPeak(slots)
 	for _, open := range slotsFrom(slots, end.Add(-resizeTime).Truncate(SlotLength).Unix()) {
 		peak = max(peak, open.MemoryBytes)
@@ -145,7 +145,7 @@ func (h *History) memoryPeakUntil(end time.Time) int64 {
 }
 
 // reportedNeeds returns the capacities that settings and evictions may have asked for at the time of a change.
-func (b *budget) reportedNeeds(change *Change) (needs []int64) {
+func (b *memoryBudget) reportedNeeds(change *Change) (needs []int64) {
 	h, latest := b.history, change.Time.Add(resizeTime)
 	for i := range h.Settings {
 		s := &h.Settings[i]
@@ -154,8 +154,8 @@ func (b *budget) reportedNeeds(change *Change) (needs []int64) {
 			needs = append(needs, max(s.Bytes, s.FloorBytes))
 		}
 	}
-	for _, eviction := range h.troubleOf(TroubleEviction, change.Time.Add(-h.traits.MemoryWindow), latest) {
-		needs = append(needs, times(b.limitRatio(change), h.evictedAt(eviction)))
+	for _, eviction := range h.incidentsOf(IncidentEviction, change.Time.Add(-h.traits.MemoryWindow), latest) {
+		needs = append(needs, times(b.limitRatio(change), h.usageAtEviction(eviction)))
 	}
 	return needs
 }

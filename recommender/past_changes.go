@@ -107,11 +107,11 @@ func (h *History) chosenChanges() (chosen []Change) {
 }
 
 // isOverrideAt reports whether the change of a resource at a time was made for an override: a pin or a minimum that began or ended.
-func (h *History) isPlanned(r size.Resource, at time.Time) bool {
-	return h.authorAt(r, at) == AuthorPlan
+func (h *History) isOverrideAt(r size.Resource, at time.Time) bool {
+	return h.authorAt(r, at) == AuthorOverride
 }
 
 // resizesWithoutOverrides is like resizes, without the changes that were made for an override.
-func (h *History) unplannedResizes(r size.Resource) []resize {
-	return slices.DeleteFunc(h.resizes(r), func(change resize) bool { return h.isPlanned(r, change.time) })
+func (h *History) resizesWithoutOverrides(r size.Resource) []resize {
+	return slices.DeleteFunc(h.resizes(r), func(change resize) bool { return h.isOverrideAt(r, change.time) })
 }

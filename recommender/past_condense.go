@@ -18,13 +18,13 @@ import (
 
 // CondenseAfter is the age from which a change may be condensed. It is the Window of usage plus a day, because a start or the probation
 // after a scale-down may last for a day and so reach into the Window.
-const SettledAfter = Window + day
+const CondenseAfter = Window + day
 
 // An amount changes frequently if it falls frequentFalls times within frequentFallsWindow. After a failed scale-down, CPU is not
 // lowered for the whole Window, which is longer. So no failed scale-down has held up an amount that falls this often.
 const (
-	restlessFalls = 3
-	restlessTime  = 6 * day
+	frequentFalls       = 3
+	frequentFallsWindow = 6 * day
 )
 
 // Condense returns fewer changes that lead to the same decisions. All given changes must be older than CondenseAfter. It thins out each
@@ -34,7 +34,7 @@ func Condense(changes []Change) []Change {
 	if len(changes) == 0 {
 		return nil
 	}
-	keepsCPU, skipsMemory, keepsReplicas := notableCPU(changes), routineMemory(changes), notableReplicas(changes)
+	keepsCPU, skipsMemory, keepsReplicas := cpuChangesToKeep(changes), memoryChangesToSkip(changes), replicaChangesToKeep(changes)
 	kept := []Change{changes[0]}
 	for i := 1; i < len(changes); i++ {
 		change, last := changes[i], kept[len(kept)-1]
@@ -58,17 +58,17 @@ func Condense(changes []Change) []Change {
 
 // cpuChangesToKeep marks the changes of CPU that are kept. Those are the changes that no frequent falls follow, those that have another
 // cause than the load, and those that the owner's size or the highest limit may come from.
-func notableCPU(changes []Change) []bool {
+func cpuChangesToKeep(changes []Change) []bool {
 	keep, lasting := make([]bool, len(changes)), withoutTemporaryCPU(changes)
 	for _, list := range [][]Change{changes, lasting} {
-		markCalm(keep, list, func(c *Change) int64 { return c.Size.CPUMillis })
-		markCalm(keep, list, func(c *Change) int64 { return c.Limits.CPUMillis })
+		markInfrequentChanges(keep, list, func(c *Change) int64 { return c.Size.CPUMillis })
+		markInfrequentChanges(keep, list, func(c *Change) int64 { return c.Limits.CPUMillis })
 	}
 	authored := slices.Clone(changes)
 	owners, highestLimit, hasCauses := lasting[0].cpu(), lasting[0].Limits.CPUMillis, false
 	// Another tool may resize a service all day, and each of its raises counts as a person's. Only the last one is the owner's size.
-	byIndex, lastByPerson := map[int]step{}, 0
-	for rc := range authoredSteps(authored, size.CPU) {
+	byIndex, lastByPerson := map[int]resourceChange{}, 0
+	for rc := range changesWithAuthors(authored, size.CPU) {
 		byIndex[rc.index] = rc
 		if rc.author() == AuthorPerson {
 			lastByPerson = rc.index
@@ -85,7 +85,7 @@ func notableCPU(changes []Change) []bool {
 			nextOwners = nextOwnersCPU(owners, rc)
 		}
 		isFirstCause := change.CPUCause != "" && !hasCauses // From then on, a raise without a cause counts as a person's.
-		isNotable := change.tellsOfMore() || isFirstCause
+		isNotable := change.hasCauseBeyondLoad() || isFirstCause
 		setsOwners := i == lastByPerson || nextOwners != owners
 		setsLastOwners := setsOwners && i >= lastByPerson
 		setsOwnersOrHighest := setsLastOwners || cpu.LimitMillis > highestLimit
@@ -105,9 +105,9 @@ func notableCPU(changes []Change) []bool {
 
 // hasCauseBeyondLoad reports whether a change of CPU is known to come from something other than the load: the owner, a pin or a minimum,
 // new pods that fell back to their template, or the repair of a failed scale-down.
-func (c *Change) tellsOfMore() bool {
+func (c *Change) hasCauseBeyondLoad() bool {
 	switch c.authors[size.CPU] {
-	case AuthorPlan, AuthorTemplate:
+	case AuthorOverride, AuthorTemplate:
 		return true
 	case AuthorPerson:
 		return c.Origin != "" || c.CPUCause != ""
@@ -119,7 +119,7 @@ func (c *Change) tellsOfMore() bool {
 // memoryChangesToSkip marks the changes whose memory request only followed the usage under an unchanged limit, and was replaced by the next
 // such request. Decisions read only the capacity of old memory, which is the limit or else the request. So all changes of a container
 // without a limit are kept.
-func routineMemory(changes []Change) []bool {
+func memoryChangesToSkip(changes []Change) []bool {
 	skip := make([]bool, len(changes))
 	began := 0 // the index of the last change of memory if that was routine, and else 0
 	for i := 1; i < len(changes); i++ {
@@ -140,12 +140,12 @@ func routineMemory(changes []Change) []bool {
 }
 
 // replicaChangesToKeep marks the changes of replicas that are kept: those that no frequent falls follow, and each new lowest number.
-func notableReplicas(changes []Change) []bool {
+func replicaChangesToKeep(changes []Change) []bool {
 	keep := make([]bool, len(changes))
 	var awake int64
 	// Stops and starts are judged apart from the number of replicas while the service runs.
-	markCalm(keep, changes, func(c *Change) int64 { return min(c.Size.Replicas, 1) })
-	markCalm(keep, changes, func(c *Change) int64 {
+	markInfrequentChanges(keep, changes, func(c *Change) int64 { return min(c.Size.Replicas, 1) })
+	markInfrequentChanges(keep, changes, func(c *Change) int64 {
 		awake = cmp.Or(c.Size.Replicas, awake)
 		return awake
 	})
@@ -160,14 +160,14 @@ func notableReplicas(changes []Change) []bool {
 
 // markInfrequentChanges marks each change of an amount, unless frequentFalls falls follow it within frequentFallsWindow. It calls amountOf
 // once for each change, oldest first.
-func markCalm(keep []bool, changes []Change, amountOf func(*Change) int64) {
+func markInfrequentChanges(keep []bool, changes []Change, amountOf func(*Change) int64) {
 	amounts := make([]int64, len(changes))
 	for i := range changes {
 		amounts[i] = amountOf(&changes[i])
 	}
 	var falls []time.Time // the times of the falls after change i, newest first
 	for i := len(changes) - 1; i > 0; i-- {
-		fallsFrequently := len(falls) >= restlessFalls && falls[len(falls)-restlessFalls].Sub(changes[i].Time) < restlessTime
+		fallsFrequently := len(falls) >= frequentFalls && falls[len(falls)-frequentFalls].Sub(changes[i].Time) < frequentFallsWindow
 		if amounts[i] != amounts[i-1] && !fallsFrequently {
 			keep[i] = true
 		}

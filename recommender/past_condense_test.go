@@ -21,10 +21,10 @@ type restlessPast struct {
 	interval                                    time.Duration
 }
 
-// changes returns the sizes from SignalLifetime before a time until SettledAfter before it, which vary around one.
+// changes returns the sizes from SignalLifetime before a time until CondenseAfter before it, which vary around one.
 func (p restlessPast) changes(random *rand.Rand, around recommender.Change, now time.Time) (changes []recommender.Change) {
 	c := recommender.Change{Time: now.Add(-recommender.SignalLifetime), Size: around.Size, Limits: around.Limits}
-	for ; now.Sub(c.Time) > recommender.SettledAfter; c.Time = c.Time.Add(1 + time.Duration(random.Int64N(int64(2*p.interval)))) {
+	for ; now.Sub(c.Time) > recommender.CondenseAfter; c.Time = c.Time.Add(1 + time.Duration(random.Int64N(int64(2*p.interval)))) {
 		before := c
 		c.Origin, c.CPUCause, c.LastingCPU = "", "", recommender.CPU{}
 		if factor := 2 + random.Int64N(12); p.cpu && random.IntN(3) > 0 {
@@ -111,13 +111,13 @@ func TestCondensedSignalsLeadToTheSameSize(t *testing.T) {
 		old := restlessPast{rare: 0.1, interval: 11 * time.Hour}.changes(random, h.Changes[0], h.Now)
 		h.Changes = slices.Concat(old, h.Changes)
 		var signals []recommender.Signal
-		for at := old[0].Time; h.Now.Sub(at) > recommender.SettledAfter; at = at.Add(time.Duration(1+random.IntN(40)) * time.Minute) {
+		for at := old[0].Time; h.Now.Sub(at) > recommender.CondenseAfter; at = at.Add(time.Duration(1+random.IntN(40)) * time.Minute) {
 			signals = append(signals, recommender.Signal{Time: at, Kill: random.IntN(4) == 0, MemoryBytes: sizeAt(h, at).MemoryBytes})
 			if random.IntN(100) == 0 {
 				at = at.Add(time.Duration(random.IntN(20*24)) * time.Hour)
 			}
 		}
-		recent := slices.DeleteFunc(h.Signals, func(s recommender.Signal) bool { return h.Now.Sub(s.Time) > recommender.SettledAfter })
+		recent := slices.DeleteFunc(h.Signals, func(s recommender.Signal) bool { return h.Now.Sub(s.Time) > recommender.CondenseAfter })
 		kept := recommender.CondenseSignals(signals)
 		require.Less(t, len(kept), 10+len(signals)/4)
 		whole, condensed := *h, *h

@@ -18,21 +18,21 @@ import (
 // set for a time: a pin or a minimum.
 
 // authorGuesser guesses the authors of the changes of one resource. It has to be shown all of them through remember, oldest first.
-type guesser struct {
+type authorGuesser struct {
 	policy  *Policy
 	history *History
 
-	chosen     []int64       // the capacities of memory that somebody chose, oldest first
-	beforePlan follow.Amount // what the service had before the override that is under way; zero if none is
-	owners     CPU           // the CPU that a person last chose
-	beforeOurs follow.Amount // what the service had before Tidemark's changes; zero if somebody else has changed it since
-	lastAuthor Author
+	chosenCapacities []int64       // the capacities of memory that somebody chose, oldest first
+	beforeOverride   follow.Amount // what the service had before the override that is under way; zero if none is
+	ownersCPU        CPU           // the CPU that a person last chose
+	beforeTidemark   follow.Amount // what the service had before Tidemark's changes; zero if somebody else has changed it since
+	lastAuthor       Author
 }
 
-func (g *guesser) guess(rc step) Author {
+func (g *authorGuesser) guess(rc resourceChange) Author {
 	switch {
-	case !rc.change.TargetsKnown && g.followsPlan(rc):
-		return AuthorPlan
+	case !rc.change.TargetsKnown && g.followsOverride(rc):
+		return AuthorOverride
 	case rc.resource == size.Memory && g.isFallback(rc):
 		return AuthorTemplate
 	case g.returnsToManifest(rc):
@@ -49,29 +49,29 @@ func (g *guesser) guess(rc step) Author {
 }
 
 // remember records what later guesses need to know about a change, whose author is set.
-func (g *guesser) note(rc step) {
+func (g *authorGuesser) remember(rc resourceChange) {
 	switch {
 	case rc.author() == AuthorTemplate:
-	case rc.author() != AuthorPlan, rc.to == g.beforePlan:
-		g.beforePlan = follow.Amount{}
-	case g.beforePlan == follow.Amount{}:
-		g.beforePlan = rc.from
+	case rc.author() != AuthorOverride, rc.to == g.beforeOverride:
+		g.beforeOverride = follow.Amount{}
+	case g.beforeOverride == follow.Amount{}:
+		g.beforeOverride = rc.from
 	}
 	g.lastAuthor = rc.author()
 	switch rc.author() {
 	case AuthorTidemark:
-		g.beforeOurs = cmp.Or(g.beforeOurs, rc.from)
+		g.beforeTidemark = cmp.Or(g.beforeTidemark, rc.from)
 	case AuthorPerson, AuthorUnknown:
-		g.beforeOurs = follow.Amount{}
+		g.beforeTidemark = follow.Amount{}
 	}
-	if len(g.chosen) == 0 {
-		g.chosen, g.owners = append(g.chosen, rc.from.Capacity()), cpuFrom(rc.from).atLeast(g.history.Original.cpu())
+	if len(g.chosenCapacities) == 0 {
+		g.chosenCapacities, g.ownersCPU = append(g.chosenCapacities, rc.from.Capacity()), cpuFrom(rc.from).atLeast(g.history.Original.cpu())
 	}
 	if rc.resource == size.Memory && rc.author() != AuthorTemplate {
-		g.chosen = append(g.chosen, rc.to.Capacity())
+		g.chosenCapacities = append(g.chosenCapacities, rc.to.Capacity())
 	}
 	if rc.resource == size.CPU {
-		g.owners = nextOwnersCPU(g.owners, rc)
+		g.ownersCPU = nextOwnersCPU(g.ownersCPU, rc)
 	}
 }
 
@@ -80,12 +80,12 @@ func cpuFrom(a follow.Amount) CPU { return CPU{a.Request, a.Limit} }
 // isFallback reports whether a change returns to an earlier memory capacity that nobody can have wanted. A resize in place leaves the
 // template as it is, so a new pod may get an old size. There are two signs of that: the change is undone within an hour, or it lowers
 // memory to a capacity that has already proved too small.
-func (g *guesser) isFallback(rc step) bool {
+func (g *authorGuesser) isFallback(rc resourceChange) bool {
 	h, capacity := g.history, rc.to.Capacity()
-	if !slices.Contains(g.chosen, capacity) || capacity == rc.from.Capacity() {
+	if !slices.Contains(g.chosenCapacities, capacity) || capacity == rc.from.Capacity() {
 		return false
 	}
-	before := g.chosen[len(g.chosen)-1]
+	before := g.chosenCapacities[len(g.chosenCapacities)-1]
 	if h.isUndone(rc.index, before) {
 		return true
 	}
@@ -96,8 +96,8 @@ func (g *guesser) isFallback(rc step) bool {
 
 // returnsToManifest reports whether a change only takes Tidemark's own changes back. That happens without a target when sizing is turned
 // off, and when an agent that may no longer size a service gives a killed pod the memory of its manifest.
-func (g *guesser) returnsToManifest(rc step) bool {
-	if rc.resource == size.Replicas || rc.to != g.beforeOurs {
+func (g *authorGuesser) returnsToManifest(rc resourceChange) bool {
+	if rc.resource == size.Replicas || rc.to != g.beforeTidemark {
 		return false
 	}
 	return g.policy.Modes.Of(rc.resource) == ModeOff || g.raisesKilledMemory(rc)
@@ -105,15 +105,15 @@ func (g *guesser) returnsToManifest(rc step) bool {
 
 // restoresRescue reports whether a change repeats an earlier raise, after new pods fell back to their template and were OOM-killed. An
 // agent does that without waiting for a target, so the change has no cause.
-func (g *guesser) restoresRescue(rc step) bool {
+func (g *authorGuesser) restoresRescue(rc resourceChange) bool {
 	if g.lastAuthor != AuthorTemplate || !g.raisesKilledMemory(rc) {
 		return false
 	}
-	return rc.to.Capacity() <= g.chosen[len(g.chosen)-1]
+	return rc.to.Capacity() <= g.chosenCapacities[len(g.chosenCapacities)-1]
 }
 
 // raisesKilledMemory reports whether a change raises memory from a capacity at which a replica has run out of memory.
-func (g *guesser) raisesKilledMemory(rc step) bool {
+func (g *authorGuesser) raisesKilledMemory(rc resourceChange) bool {
 	if rc.resource != size.Memory || !rc.raises() {
 		return false
 	}
@@ -138,16 +138,16 @@ func (h *History) isUndone(i int, capacity int64) bool {
 
 // guessCPURaise returns the author of a raise of CPU. A raise just after a signal of a CPU shortage is Tidemark's, unless it is larger than
 // any raise that Tidemark would make for a signal: then it is a person's.
-func (g *guesser) guessCPURaise(rc step) Author {
+func (g *authorGuesser) guessCPURaise(rc resourceChange) Author {
 	at := rc.change.Time
-	followsSignal := slices.ContainsFunc(g.history.Trouble, func(t Trouble) bool {
+	followsSignal := slices.ContainsFunc(g.history.Incidents, func(t Incident) bool {
 		isJustBefore := t.Time.Before(at.Add(resizeTime)) && at.Sub(t.Time) < CPUSignalInterval
 		return t.Kind.IsCPU() && isJustBefore
 	})
 	if !followsSignal {
 		return AuthorUnknown
 	}
-	most := maxGrowth * max(rc.from.Capacity(), g.owners.capacity())
+	most := maxGrowth * max(rc.from.Capacity(), g.ownersCPU.capacity())
 	if rc.to.Capacity() > g.policy.roundUp(size.CPU, most) {
 		return AuthorPerson
 	}
@@ -163,9 +163,9 @@ const (
 
 // followsOverride reports whether a change looks like one for an override. That is a change towards the amount of a pin of that time and no
 // further, a raise to a minimum within its hours, or the return to the amount from before an override.
-func (g *guesser) followsPlan(rc step) bool {
+func (g *authorGuesser) followsOverride(rc resourceChange) bool {
 	change := rc.resize()
-	if rc.to == g.beforePlan && !g.isPinnedAt(rc.resource, change.time) { // While a pin lasts, that is an urgent raise or a person's change.
+	if rc.to == g.beforeOverride && !g.isPinnedAt(rc.resource, change.time) { // While a pin lasts, that is an urgent raise or a person's change.
 		return true
 	}
 	raisesTo := func(amount int64) bool {
@@ -193,7 +193,7 @@ func (g *guesser) followsPlan(rc step) bool {
 	})
 }
 
-func (g *guesser) isPinnedAt(r size.Resource, at time.Time) bool {
+func (g *authorGuesser) isPinnedAt(r size.Resource, at time.Time) bool {
 	return slices.ContainsFunc(g.history.Pins, func(pin Pin) bool { return pin.Size.Get(r) > 0 && pin.isInForce(at) })
 }
 

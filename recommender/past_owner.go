@@ -31,7 +31,7 @@ func (f *facts) ownersCPU() CPU {
 			owners = change.cpu()
 		}
 	}
-	for rc := range stepsOf(changes, size.CPU) {
+	for rc := range changesOf(changes, size.CPU) {
 		owners = nextOwnersCPU(owners, rc)
 	}
 	f.cachedOwnersCPU = owners
@@ -39,7 +39,7 @@ func (f *facts) ownersCPU() CPU {
 }
 
 // nextOwnersCPU returns the owner's CPU after a change, given that before it.
-func nextOwnersCPU(owners CPU, rc step) CPU {
+func nextOwnersCPU(owners CPU, rc resourceChange) CPU {
 	switch {
 	case rc.to.Request == 0:
 		return owners
@@ -68,16 +68,16 @@ func (h *History) ownersMemoryRequest() int64 {
 // below its manifest.
 func (f *facts) findAdoptions() {
 	for r, at := range f.history.Pods.Adopted {
-		var last step
-		for rc := range stepsOf(f.history.lastingChanges(), size.Resource(r)) {
+		var last resourceChange
+		for rc := range changesOf(f.history.lastingChanges(), size.Resource(r)) {
 			if rc.change.Time.After(at) {
 				break
 			}
 			last = rc
 		}
-		if last.change != nil && last.author() == AuthorPlan {
+		if last.change != nil && last.author() == AuthorOverride {
 			last.change.authors[r], f.history.Changes[last.index].authors[r] = AuthorPerson, AuthorPerson
-			f.adopted[r] = last.to.Request
+			f.adoptedRequests[r] = last.to.Request
 		}
 	}
 }
@@ -88,9 +88,9 @@ func raisedByOwner(f *facts) (floors []Floor) {
 	h := f.history
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		raise := h.lastOwnersRaise(r)
-		isAdopted := f.adopted[r] > 0 && !raise.time.After(h.Pods.Adopted[r])
+		isAdopted := f.adoptedRequests[r] > 0 && !raise.time.After(h.Pods.Adopted[r])
 		if isAdopted {
-			raise = resize{time: h.Pods.Adopted[r], to: f.adopted[r]}
+			raise = resize{time: h.Pods.Adopted[r], to: f.adoptedRequests[r]}
 		}
 		if end := raise.time.Add(Window); f.ruleSizes(r) && h.Now.Before(end) {
 			message := fmt.Sprintf("somebody raised its %s from %s to %s on %s", r, Amount(r, raise.from), Amount(r, raise.to), Date(raise.time))
@@ -105,7 +105,7 @@ func raisedByOwner(f *facts) (floors []Floor) {
 
 // lastOwnersRaise returns the latest raise of a request that a person has made, or the zero value.
 func (h *History) lastOwnersRaise(r size.Resource) (last resize) {
-	for rc := range stepsOf(h.lastingChanges(), r) {
+	for rc := range changesOf(h.lastingChanges(), r) {
 		raisesRequest := rc.from.Request > 0 && rc.to.Request > rc.from.Request
 		if raisesRequest && rc.author() == AuthorPerson {
 			last = rc.resize()

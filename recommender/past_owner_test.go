@@ -44,7 +44,7 @@ func TestCapOnCPUCountsFromWhatAPersonMayHaveChosen(t *testing.T) {
 			for had := int64(0); c.Limits.CPUMillis > had; {
 				had = c.Limits.CPUMillis
 				c.wait(5 * time.Minute)
-				c.signalCPU(recommender.TroubleThrottled, had)
+				c.signalCPU(recommender.IncidentThrottled, had)
 				c.follow()
 			}
 			require.Equal(t, 8*test.owners, c.Limits.CPUMillis)

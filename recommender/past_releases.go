@@ -97,7 +97,7 @@ type abandonedPeriod struct {
 
 	from, to time.Time
 	// capacityBefore is the memory capacity before the release. A shortage below it comes from a scale-down, and would hit any release.
-	had int64
+	capacityBefore int64
 	// othersNeed is the highest ShortBytes or UsedBytes of the releases of that time that were not rolled back.
 	othersNeed int64
 }
@@ -119,7 +119,7 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 			continue
 		}
 		before := h.changeAt(blamed.begin.Add(-resizeTime))
-		period := abandonedPeriod{release: blamed, from: report.Time, to: h.Releases[i+1].Time, had: before.capacity(size.Memory)}
+		period := abandonedPeriod{release: blamed, from: report.Time, to: h.Releases[i+1].Time, capacityBefore: before.capacity(size.Memory)}
 		if blamed.ShortBytes > 0 {
 			// It is known which release had which shortage. So the period can be widened, to cover pods that had just started or were
 			// terminating.
@@ -159,10 +159,10 @@ func (log releaseLog) highestNeed(among []RunningReleases) (highest int64) {
 // abandonedAt returns the abandoned release that is to blame for a shortage at a time and a memory capacity, or nil. None is to blame if
 // other releases needed as much, or if the capacity had been scaled down.
 func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
-	for _, period := range f.abandoned {
+	for _, period := range f.abandonedPeriods {
 		isWithin := !at.Before(period.from) && at.Before(period.to)
 		isShared := capacity <= period.othersNeed || nearly(capacity, period.othersNeed)
-		isAfterScaleDown := capacity < period.had && !nearly(capacity, period.had)
+		isAfterScaleDown := capacity < period.capacityBefore && !nearly(capacity, period.capacityBefore)
 		if isWithin && !isShared && !isAfterScaleDown {
 			return period.release
 		}
@@ -171,11 +171,11 @@ func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 }
 
 // abandonedRaise returns the abandoned release for which a change has raised memory, or nil.
-func (f *facts) abandonedRaise(rc step) *release {
+func (f *facts) abandonedRaise(rc resourceChange) *release {
 	if rc.resource != size.Memory || !rc.raises() {
 		return nil
 	}
-	if rc.author() == AuthorPerson || rc.author() == AuthorTemplate || reason.IsPlanned(rc.cause()) {
+	if rc.author() == AuthorPerson || rc.author() == AuthorTemplate || reason.IsOverride(rc.cause()) {
 		return nil
 	}
 	return f.abandonedAt(rc.change.Time, rc.from.Capacity())
@@ -189,27 +189,27 @@ func (f *facts) forgetAbandonedReleases() {
 		return
 	}
 	f.releases = newReleaseLog(h)
-	f.abandoned = f.releases.findAbandonedPeriods(h)
-	if len(f.abandoned) == 0 {
+	f.abandonedPeriods = f.releases.findAbandonedPeriods(h)
+	if len(f.abandonedPeriods) == 0 {
 		return
 	}
 	isAbandoned := func(s Signal) bool {
 		r := f.abandonedAt(s.Time, h.MemoryAt(s))
-		if r != nil && (f.forgotten == nil || r.rolledBack.After(f.forgotten.rolledBack)) {
-			f.forgotten = r
+		if r != nil && (f.lastRolledBack == nil || r.rolledBack.After(f.lastRolledBack.rolledBack)) {
+			f.lastRolledBack = r
 		}
 		return r != nil
 	}
 	drop(&h.Signals, isAbandoned)
 	drop(&h.NearLimit, isAbandoned)
-	drop(&h.Trouble, func(t Trouble) bool {
+	drop(&h.Incidents, func(t Incident) bool {
 		had := h.changeAt(t.Time)
 		// These kinds are crashes, evictions and thrashing.
-		return t.Kind <= TroubleThrashing && f.abandonedAt(t.Time, had.capacity(size.Memory)) != nil
+		return t.Kind <= IncidentThrashing && f.abandonedAt(t.Time, had.capacity(size.Memory)) != nil
 	})
-	for rc := range stepsOf(h.Changes, size.Memory) {
+	for rc := range changesOf(h.Changes, size.Memory) {
 		if f.abandonedRaise(rc) != nil {
-			rc.change.authors[size.Memory] = AuthorPlan
+			rc.change.authors[size.Memory] = AuthorOverride
 		}
 	}
 	f.cutAbandonedPeaks()
@@ -230,8 +230,8 @@ func (f *facts) cutAbandonedPeaks() {
 			overlaps := func(p abandonedPeriod) bool {
 				return slot.Start < p.to.Unix() && slot.Start+slotSeconds > p.from.Unix()
 			}
-			if j := slices.IndexFunc(f.abandoned, overlaps); j >= 0 {
-				cut[slot] = f.abandoned[j].othersNeed
+			if j := slices.IndexFunc(f.abandonedPeriods, overlaps); j >= 0 {
+				cut[slot] = f.abandonedPeriods[j].othersNeed
 			} else {
 				highest, resident = max(highest, slot.MemoryBytes), max(resident, min(highest, slot.MemoryBytes))
 				cache = max(cache, slot.CacheBytes)
@@ -248,8 +248,8 @@ func (f *facts) cutAbandonedPeaks() {
 
 // rolledBack adds a remark, for a day after a rollback, that the shortages of the abandoned release no longer count.
 func rolledBack(d *draft) {
-	r := d.forgotten
-	if r == nil || d.history.Now.Sub(r.rolledBack) >= day || d.endsPlan(size.Memory) {
+	r := d.lastRolledBack
+	if r == nil || d.history.Now.Sub(r.rolledBack) >= day || d.isReverting(size.Memory) {
 		return
 	}
 	d.remarks = append(d.remarks, Reason{reason.RolledBack, fmt.Sprintf(

@@ -17,7 +17,7 @@ import (
 // A service is taken to be busy starting for half an hour, and then for as long as CPU is at its limit, but not for more than a day.
 // If that CPU counted as load, the service would be resized for it, which may restart it and cause the next peak. Times are in seconds.
 const (
-	settleTime   = int64(StartTime / time.Second)
+	minStartTime = int64(StartTime / time.Second)
 	maxStartTime = 24 * 60 * 60
 )
 
@@ -26,21 +26,21 @@ const (
 const shortRun = 2 * time.Hour
 
 // slotRun describes a service during some consecutive slots.
-type stretch struct {
-	cpuLimit       int64 // the CPU limit at the end: the request if limits are unknown, and 0 if there is none
-	mostCPU        int64 // the highest CPU usage that is plausible for a replica of this size
-	mostMemory     int64 // the highest memory capacity (the limit, or else the request) that the service had
-	fewestReplicas int64 // the lowest number of replicas that the service had
-	killed         bool  // a replica was killed
-	settled        bool  // the slots begin at least minStartTime after the latest start
-	starting       bool  // the service is still taken to be busy starting
-	afterRaise     bool  // the latest start came with more CPU
+type slotRun struct {
+	cpuLimit        int64 // the CPU limit at the end: the request if limits are unknown, and 0 if there is none
+	mostCPU         int64 // the highest CPU usage that is plausible for a replica of this size
+	mostMemory      int64 // the highest memory capacity (the limit, or else the request) that the service had
+	fewestReplicas  int64 // the lowest number of replicas that the service had
+	killed          bool  // a replica was killed
+	isPastStartTime bool  // the slots begin at least minStartTime after the latest start
+	starting        bool  // the service is still taken to be busy starting
+	afterRaise      bool  // the latest start came with more CPU
 }
 
 // slotRuns yields the slots in runs, oldest first. A slot with a change or a signal, or in which the service was starting, is a run of its
 // own. The slots between those, which are nearly all, form long runs. The next iteration overwrites the *slotRun.
-func (h *History) stretches(slots []Slot) iter.Seq2[*stretch, []Slot] {
-	return func(yield func(*stretch, []Slot) bool) {
+func (h *History) slotRuns(slots []Slot) iter.Seq2[*slotRun, []Slot] {
+	return func(yield func(*slotRun, []Slot) bool) {
 		t := timeline{history: h}
 		t.starting, t.wasBusy = true, true // as the first slot may be in the middle of a start
 		t.current = Change{Size: h.Current, Limits: h.Limits}
@@ -49,7 +49,7 @@ func (h *History) stretches(slots []Slot) iter.Seq2[*stretch, []Slot] {
 		}
 		for slots := slots; len(slots) > 0; {
 			same := t.enter(slots)
-			if !yield(&t.stretch, slots[:same]) {
+			if !yield(&t.slotRun, slots[:same]) {
 				return
 			}
 			slots = slots[same:]
@@ -59,15 +59,15 @@ func (h *History) stretches(slots []Slot) iter.Seq2[*stretch, []Slot] {
 
 // timeline is the state of the walk through the history that slotRuns makes.
 type timeline struct {
-	stretch
+	slotRun
 
-	history          *History
-	current          Change // the size at the end of the slot
-	changes, signals int    // how many of each had happened by the end of the slot
-	next             int64  // Unix time of the first change or signal after the slot
-	started          int64  // Unix time of the latest start by then
-	wasBusy          bool   // CPU was at its limit in the slot before, or that is not known
-	above            int    // slots after minStartTime, but during a start, whose usage was above mostCPU
+	history                      *History
+	current                      Change // the size at the end of the slot
+	passedChanges, passedSignals int    // how many of each had happened by the end of the slot
+	nextEvent                    int64  // Unix time of the first change or signal after the slot
+	lastStart                    int64  // Unix time of the latest start by then
+	wasBusy                      bool   // CPU was at its limit in the slot before, or that is not known
+	slotsAboveCapacity           int    // slots after minStartTime, but during a start, whose usage was above mostCPU
 }
 
 // enter moves the timeline to the first of the slots, and returns how many slots belong to its run.
@@ -75,26 +75,26 @@ func (t *timeline) enter(slots []Slot) int {
 	slot := &slots[0]
 	end := slot.Start + slotSeconds
 	t.mostMemory, t.fewestReplicas, t.killed = t.current.capacity(size.Memory), t.current.Size.Replicas, false
-	happened := t.next < end
+	happened := t.nextEvent < end
 	if happened {
-		t.pass(end)
+		t.passEvents(end)
 	}
 	t.cpuLimit = t.current.cpuLimit()
 	t.mostCPU = math.MaxInt64
 	if had := t.current.capacity(size.CPU); had > 0 {
 		t.mostCPU = int64(atLimitTo * float64(had))
 	}
-	t.settled = slot.Start >= t.started+settleTime
-	if t.settled && t.starting && slot.CPUMillis > t.mostCPU {
-		t.above++
+	t.isPastStartTime = slot.Start >= t.lastStart+minStartTime
+	if t.isPastStartTime && t.starting && slot.CPUMillis > t.mostCPU {
+		t.slotsAboveCapacity++
 	}
 	isBusy := slot.atLimit(t.cpuLimit)
-	t.starting = !t.settled || (isBusy && t.isStillStarting(slot))
+	t.starting = !t.isPastStartTime || (isBusy && t.isStillStarting(slot))
 	t.wasBusy = isBusy || slot.CPUReplicas == 0
 	if happened || t.starting {
 		return 1
 	}
-	return len(slots) - len(slotsFrom(slots, t.next-slotSeconds+1))
+	return len(slots) - len(slotsFrom(slots, t.nextEvent-slotSeconds+1))
 }
 
 // isStillStarting reports whether a slot after minStartTime, in which CPU is at its limit, still belongs to the latest start.
@@ -102,21 +102,21 @@ func (t *timeline) isStillStarting(slot *Slot) bool {
 	switch {
 	case !t.starting, !t.wasBusy:
 		return false // The start has ended before this slot.
-	case slot.Start >= t.started+maxStartTime:
+	case slot.Start >= t.lastStart+maxStartTime:
 		return false
 	default:
-		return t.above < 2 // Two slots above the CPU that the service has show that no limit slows its start down.
+		return t.slotsAboveCapacity < 2 // Two slots above the CPU that the service has show that no limit slows its start down.
 	}
 }
 
 // passEvents applies the changes and signals before the given Unix time to the timeline.
-func (t *timeline) pass(end int64) {
-	t.next = math.MaxInt64
-	for ; t.changes < len(t.history.Changes); t.changes++ {
-		change := &t.history.Changes[t.changes]
+func (t *timeline) passEvents(end int64) {
+	t.nextEvent = math.MaxInt64
+	for ; t.passedChanges < len(t.history.Changes); t.passedChanges++ {
+		change := &t.history.Changes[t.passedChanges]
 		at := change.Time.Unix()
 		if at >= end {
-			t.next = at
+			t.nextEvent = at
 			break
 		}
 		t.noteStart(change)
@@ -124,15 +124,15 @@ func (t *timeline) pass(end int64) {
 		t.mostMemory = max(t.mostMemory, change.capacity(size.Memory))
 		t.fewestReplicas = min(t.fewestReplicas, change.Size.Replicas)
 	}
-	for ; t.signals < len(t.history.Signals); t.signals++ {
-		signal := &t.history.Signals[t.signals]
+	for ; t.passedSignals < len(t.history.Signals); t.passedSignals++ {
+		signal := &t.history.Signals[t.passedSignals]
 		at := signal.Time.Unix()
 		if at >= end {
-			t.next = min(t.next, at)
+			t.nextEvent = min(t.nextEvent, at)
 			break
 		}
 		if signal.Kill {
-			t.started, t.killed = max(t.started, at), true
+			t.lastStart, t.killed = max(t.lastStart, at), true
 		}
 	}
 }
@@ -140,24 +140,24 @@ func (t *timeline) pass(end int64) {
 // noteStart records a start if the next change restarts the replicas, or starts a service that had none.
 func (t *timeline) noteStart(change *Change) {
 	from, to, at := t.current.Size, change.Size, change.Time.Unix()
-	wakes := t.changes == 0 || from.Replicas == 0
+	wakes := t.passedChanges == 0 || from.Replicas == 0
 	// A memory request that follows the usage is resized in place, as long as its limit stays.
 	onlyFollowsUsage := t.history.limitProtects && t.current.Limits.MemoryBytes == change.Limits.MemoryBytes
 	restartsForMemory := from.MemoryBytes != to.MemoryBytes && !onlyFollowsUsage
 	switch {
-	case wakes && to.Replicas > 0 && t.endsSoon():
-		t.started = 0 // The start of a short run counts as load.
+	case wakes && to.Replicas > 0 && t.beginsShortRun():
+		t.lastStart = 0 // The start of a short run counts as load.
 	case !wakes && (to.Replicas == 0 || t.isInPlace(change)):
 		return
 	case wakes, restartsForMemory:
-		t.started = at
+		t.lastStart = at
 	case from.CPUMillis == to.CPUMillis:
 		return
 	case t.history.traits.FollowsLoad:
 		// Nothing restarts, but the slot with the change had two sizes. Backdate the start, so that only that slot counts as starting.
-		t.started = max(t.started, at-settleTime)
+		t.lastStart = max(t.lastStart, at-minStartTime)
 	default:
-		t.started = at
+		t.lastStart = at
 	}
 	t.afterRaise = change.capacity(size.CPU) > t.current.capacity(size.CPU)
 }
@@ -177,8 +177,8 @@ func (t *timeline) isInPlace(change *Change) bool {
 }
 
 // beginsShortRun reports whether the service stops again within shortRun after the next change.
-func (t *timeline) endsSoon() bool {
-	changes := t.history.Changes[t.changes:]
+func (t *timeline) beginsShortRun() bool {
+	changes := t.history.Changes[t.passedChanges:]
 	isLate := func(c Change) bool { return c.Time.Sub(changes[0].Time) > shortRun }
 	end := slices.IndexFunc(changes, func(c Change) bool { return c.Size.Replicas == 0 || isLate(c) })
 	return end >= 0 && !isLate(changes[end])

@@ -345,7 +345,7 @@ func TestAskedAgainTheAnswerStays(t *testing.T) {
 		again := recommender.Decide(p, h)
 		// Trouble, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for example, a service gets more. And the
 		// way back from a plan is a step of its own. Either takes one more change, and no further one.
-		isJudgedAnew := len(h.Trouble)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes
+		isJudgedAnew := len(h.Incidents)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes
 		getsMore := d.Target.MemoryBytes != d.Current.MemoryBytes && again.Target.MemoryBytes > d.Target.MemoryBytes
 		if isJudgedAnew && getsMore || slices.Contains(reasonCodes(d), "PLAN_ENDED") {
 			applyTarget(h, again)

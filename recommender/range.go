@@ -12,7 +12,7 @@ import (
 
 // leastForMemoryPerCore returns the amount that CPU or memory must have to keep their ratio within the range. An amount is 0 if the
 // recommended one is enough. The resources marked in small change too little for a resize, so their present amounts count.
-func (d *draft) leastInRange(small [3]bool, allowed span) (least size.Size) {
+func (d *draft) leastForMemoryPerCore(small [3]bool, allowed sizeRange) (least size.Size) {
 	perCore, next := d.policy.MemoryPerCoreRange, d.Recommended
 	for _, r := range size.Resources {
 		if small[r] || next.Get(r) == 0 {
@@ -42,7 +42,7 @@ func (d *draft) leastInRange(small [3]bool, allowed span) (least size.Size) {
 
 // holdForMemoryPerCore returns the target without a scale-down that would leave the range. That happens when CPU and memory should both
 // change, but a guardrail such as a cool-down holds one of them. The platform would undo the scale-down of the other.
-func (d *draft) withinRange(target size.Size) size.Size {
+func (d *draft) holdForMemoryPerCore(target size.Size) size.Size {
 	perCore := d.policy.MemoryPerCoreRange
 	if perCore == [2]int64{} || target.CPUMillis == 0 {
 		return target

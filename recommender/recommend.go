@@ -20,17 +20,17 @@ import (
 // adjustments, and adds the reasons.
 func (d *draft) fitNeed() {
 	allowed := d.policy.bounds()
-	if d.rule.MaxReplicas > 0 {
-		allowed.high.Replicas = min(allowed.high.Replicas, max(allowed.low.Replicas, d.rule.MaxReplicas))
+	if d.ruleNeed.MaxReplicas > 0 {
+		allowed.high.Replicas = min(allowed.high.Replicas, max(allowed.low.Replicas, d.ruleNeed.MaxReplicas))
 	}
 	// An amount that the service has, or had before it got temporary CPU, or is pinned to, is not rounded to a step.
 	unrounded := d.Current
 	if d.Need.CPUMillis <= d.lastingCPU.RequestMillis {
 		unrounded = d.lastingSize()
 	}
-	d.Recommended = d.stepsForNeed().fit(d.Need, d.withPinnedAmounts(unrounded), allowed)
+	d.Recommended = d.policyForNeed().fit(d.Need, d.withPinnedAmounts(unrounded), allowed)
 	small := d.smallChanges(allowed)
-	least := d.leastInRange(small, allowed)
+	least := d.leastForMemoryPerCore(small, allowed)
 	for _, r := range size.Resources {
 		if current := d.Current.Get(r); least.Get(r) > 0 {
 			d.Recommended.Set(r, least.Get(r))
@@ -44,14 +44,14 @@ func (d *draft) fitNeed() {
 		d.RecommendedLimits = d.limitsFor(d.Recommended)
 		d.Adjustments[r] = d.adjustment(r)
 		if d.Adjustments[r].Cause == reason.CPUGivenBack {
-			d.because(r, reason.CPUGivenBack, "it gives back temporary CPU that it no longer needs")
+			d.addReason(r, reason.CPUGivenBack, "it gives back temporary CPU that it no longer needs")
 		}
 		if least := allowed.low.Get(r); least > d.Need.Get(r) && d.Recommended.Get(r) >= least {
 			d.listFloor(r, least, Reason{reason.PolicySize, d.policy.describeMin(r, least)}, time.Time{})
 		}
 		if step := d.step(r); step != nil {
 			if !d.explained[r] && d.Recommended.Get(r) != d.Current.Get(r) {
-				d.because(r, d.ruleCause(r), step.Text)
+				d.addReason(r, d.ruleCause(r), step.Text)
 			} else {
 				d.explainByUsage(r, step)
 			}
@@ -76,7 +76,7 @@ const fineBelowSteps = 4
 // policyForNeed returns the policy by which the need is rounded. That has fine steps if the CPU request falls to only a few ordinary steps.
 // A sidecar that needs 15m would otherwise keep 50m. If the limit falls with the request, the ordinary steps stay, because the extra CPU
 // then protects against throttling.
-func (d *draft) stepsForNeed() *Policy {
+func (d *draft) policyForNeed() *Policy {
 	p, need := d.policy, d.Need.CPUMillis
 	isSmall := need < d.lastingCPU.RequestMillis && need < fineBelowSteps*p.Step.CPUMillis
 	if !isSmall || p.FineStep.CPUMillis == 0 || p.relatesResources() || d.limitFalls(size.CPU) {
@@ -90,7 +90,7 @@ func (d *draft) stepsForNeed() *Policy {
 // explainByUsage adds the usage as a reason for a scale-down that ends at a floor, in front of that floor's reason. The floor alone would
 // say why the service keeps some of a resource, but not why it loses the rest.
 func (d *draft) explainByUsage(r size.Resource, step *Step) {
-	if d.Recommended.Get(r) >= d.lastingSize().Get(r) || d.rule.Size.Get(r) == 0 {
+	if d.Recommended.Get(r) >= d.lastingSize().Get(r) || d.ruleNeed.Size.Get(r) == 0 {
 		return
 	}
 	if d.followsPin(r) {
@@ -110,11 +110,11 @@ func (d *draft) noteFit(r size.Resource, text string) {
 }
 
 // explainFit says why the policy gives more or less of a resource than the service needs.
-func (d *draft) explainFit(r size.Resource, allowed span) {
+func (d *draft) explainFit(r size.Resource, allowed sizeRange) {
 	switch need, fitted := d.Need.Get(r), d.Recommended.Get(r); {
 	case fitted < need:
-		d.State, d.limitedBy[r] = StateLimited, d.maximum(r, fitted)
-		d.because(r, reason.PolicyMaximum, fmt.Sprintf("it needs %s, and %s", Amount(r, need), d.policy.describeMax(r, fitted)))
+		d.State, d.limitedBy[r] = StateLimited, d.maximumFinding(r, fitted)
+		d.addReason(r, reason.PolicyMaximum, fmt.Sprintf("it needs %s, and %s", Amount(r, need), d.policy.describeMax(r, fitted)))
 		d.noteFit(r, d.policy.describeMax(r, fitted))
 	case fitted == need:
 	case fitted == allowed.low.Get(r):
@@ -128,11 +128,11 @@ func (d *draft) explainFit(r size.Resource, allowed span) {
 
 // smallChanges reports, by resource, whether the recommended change is below Policy.MinChange, and so is not worth a resize. If the policy
 // couples CPU and memory, their changes count as small only if both are.
-func (d *draft) smallChanges(allowed span) (small [3]bool) {
+func (d *draft) smallChanges(allowed sizeRange) (small [3]bool) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
 		share := math.Abs(float64(change)) / float64(current)
-		isSmall := share < byDirection(d, r, d.policy.MinChange) && !d.isMadeHoweverSmall(r, allowed)
+		isSmall := share < byDirection(d, r, d.policy.MinChange) && !d.skipsMinChange(r, allowed)
 		small[r] = change == 0 || isSmall
 	}
 	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {
@@ -142,13 +142,13 @@ func (d *draft) smallChanges(allowed span) (small [3]bool) {
 }
 
 // skipsMinChange reports whether the recommended change of a resource is made even if it is below Policy.MinChange.
-func (d *draft) isMadeHoweverSmall(r size.Resource, allowed span) bool {
+func (d *draft) skipsMinChange(r size.Resource, allowed sizeRange) bool {
 	switch {
 	case d.Recommended.Get(r) == d.lastingSize().Get(r): // The service gives temporary CPU back.
 		return true
-	case d.isUrgent(r), d.isPlanned(r), d.followsLoad(r):
+	case d.isUrgent(r), d.followsOverride(r), d.followsLoad(r):
 		return true
-	case r == size.Memory && d.probes(): // A trial with a smaller page cache has a step size of its own.
+	case r == size.Memory && d.isProbingCache(): // A trial with a smaller page cache has a step size of its own.
 		return true
 	default:
 		return !allowed.contains(r, d.Current.Get(r))
@@ -169,7 +169,7 @@ func (d *draft) adjustment(r size.Resource) Adjustment {
 	if a.Temporary && d.givesCPUBack() {
 		a.Cause = reason.CPUGivenBack
 	}
-	a.Cause = cmp.Or(d.planCause(r), a.Cause)
+	a.Cause = cmp.Or(d.overrideCause(r), a.Cause)
 	return a
 }
 
@@ -184,9 +184,9 @@ func (d *draft) givesCPUBack() bool {
 
 // overrideCause returns the reason code for a change that a pin or a minimum causes, by beginning or by ending. For other changes it
 // returns "". The code is stored with the target, so that later decisions can tell who has made the change.
-func (d *draft) planCause(r size.Resource) string {
+func (d *draft) overrideCause(r size.Resource) string {
 	moving := d.policy.movingWith(r)
-	if i := slices.IndexFunc(moving, d.endsPlan); i >= 0 && !d.isUrgent(r) {
+	if i := slices.IndexFunc(moving, d.isReverting); i >= 0 && !d.isUrgent(r) {
 		return d.endCode(moving[i])
 	}
 	if !d.raises(r) {
@@ -198,7 +198,7 @@ func (d *draft) planCause(r size.Resource) string {
 	for _, other := range moving {
 		floor := d.highestFloor(other, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
 		switch {
-		case floor == nil, !reason.IsPlanned(floor.Cause.Code):
+		case floor == nil, !reason.IsOverride(floor.Cause.Code):
 		case other != r && d.isUrgent(r): // The urgent raise of r may be what has moved both coupled resources.
 		case floor.Cause.Code == reason.Pinned && d.pins[other].Restores:
 			return reason.OwnersSize

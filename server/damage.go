@@ -47,7 +47,7 @@ func (s *Server) checkDamage(ctx context.Context) error {
 		return nil
 	}
 	found, err := tables.Damage(ctx)
-	if errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
+	if errors.Is(err, clickhouse.ErrUnavailable) || ctx.Err() != nil {
 		return err
 	}
 	if err != nil {

@@ -38,7 +38,7 @@ func TestFleetShowsWhatTheLatestEvaluationSaw(t *testing.T) {
 
 		s.Kill("prod/db")
 		s.Evaluate(t, "prod/db")
-		s.Fail(clickhouse.ErrAway)
+		s.Fail(clickhouse.ErrUnavailable)
 		require.Equal(t, tidemarkv1.Attention_ATTENTION_OUT_OF_MEMORY, row().GetAttention())
 		require.WithinDuration(t, time.Now(), row().GetOutOfMemoryTime().AsTime(), time.Minute)
 		tenants, err := fleet.ListTenants(t.Context(), &tidemarkv1.ListTenantsRequest{})

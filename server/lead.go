@@ -71,7 +71,7 @@ func (s *Server) lead(ctx context.Context) error {
 	group.Go(func() { s.followHealth(ctx) })
 	group.Go(func() { s.poll(ctx, clickhouse.SubjectDamage, damageInterval, s.recheckDamage) })
 	group.Go(func() { every(ctx, alertsInterval, s.recheckAlerts) })
-	group.Go(func() { every(ctx, groupsInterval, s.replanGroups) })
+	group.Go(func() { every(ctx, groupsInterval, s.enqueueServicesWithGroups) })
 	group.Go(func() { every(ctx, time.Second, s.burst.freeIfOver) })
 	group.Go(func() { s.followInput(ctx) })
 	group.Go(func() { wait.Until(s.worker.ReviewBrake, brakeInterval, ctx.Done()) })
@@ -171,7 +171,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	}
 	newest = s.noteServices(ctx, s.state.Epoch(), services)
 	s.worker.EnforceHolds()
-	s.doubtSizes(services, restored)
+	s.markSizesUnconfirmed(services, restored)
 	if err := s.loadOverrides(ctx); err != nil {
 		return newest, err
 	}
@@ -308,7 +308,7 @@ func (s *Server) hasGroups(service string) bool {
 
 // enqueueServicesWithGroups enqueues the services that are scaled by groups of replicas. A policy may allow a change of groups more often
 // than the sweep evaluates a service.
-func (s *Server) replanGroups(context.Context) {
+func (s *Server) enqueueServicesWithGroups(context.Context) {
 	for _, service := range s.state.Summaries() {
 		if service.HasGroups {
 			s.worker.Enqueue(queue.Periodic, service.Service)

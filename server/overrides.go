@@ -34,7 +34,7 @@ func (s *Server) loadOverrides(ctx context.Context) error {
 // refreshOverrides fails only if ClickHouse is away. The status shows any other error.
 func (s *Server) refreshOverrides(ctx context.Context) error {
 	err := s.overrides.Refresh(ctx)
-	if errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
+	if errors.Is(err, clickhouse.ErrUnavailable) || ctx.Err() != nil {
 		return err
 	}
 	if err != nil {

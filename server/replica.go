@@ -51,7 +51,7 @@ func (s *Server) holdForReplica(lag error) {
 	s.blockScaleDowns(replicaBehind)
 	s.worker.EnforceHolds()
 	if s.ingest != nil {
-		s.ingest.DoubtAll()
+		s.ingest.MarkAllUnconfirmed()
 	}
 }
 
@@ -117,15 +117,15 @@ func wasSavedSince(saved []model.Record, t time.Time) bool {
 }
 
 // markSizesUnconfirmed keeps the services from changing whose newest size the tables may lack when the server begins to lead.
-func (s *Server) doubtSizes(services []model.Service, restored time.Time) {
+func (s *Server) markSizesUnconfirmed(services []model.Service, restored time.Time) {
 	if s.ingest == nil {
 		return
 	}
-	s.ingest.DoubtRestored(services, restored)
+	s.ingest.MarkRestoredUnconfirmed(services, restored)
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
 	if s.replica.lags > 0 {
-		s.ingest.DoubtAll()
+		s.ingest.MarkAllUnconfirmed()
 	}
 }
 

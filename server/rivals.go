@@ -121,7 +121,7 @@ func (s *Server) takeTurn(ctx context.Context) error {
 	if err == nil && r.turn.IsHeld() {
 		err = s.catchUpWithOthers(ctx)
 	}
-	if errors.Is(err, clickhouse.ErrAway) || errors.Is(err, leader.ErrDeposed) || ctx.Err() != nil {
+	if errors.Is(err, clickhouse.ErrUnavailable) || errors.Is(err, leader.ErrDeposed) || ctx.Err() != nil {
 		return err
 	}
 	rival, hasRival := r.turn.Rival()

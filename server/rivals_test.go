@@ -110,7 +110,7 @@ func (f *sharedFleet) start(t *testing.T, port int) *sharer {
 }
 
 func (s *sharer) crash() {
-	s.fault.Store(&clickhouse.ErrAway)
+	s.fault.Store(&clickhouse.ErrUnavailable)
 	s.stop()
 }
 
@@ -247,7 +247,7 @@ func TestServerThatWasCutOffStartsNoScaleDown(t *testing.T) {
 		first := fleet.start(t, 1)
 		time.Sleep(time.Second)
 		second := fleet.start(t, 2)
-		first.fault.Store(&clickhouse.ErrAway)
+		first.fault.Store(&clickhouse.ErrUnavailable)
 		time.Sleep(time.Minute)
 		fleet.addIdle("prod/a", 5)
 		time.Sleep(time.Minute)

@@ -194,7 +194,7 @@ func TestOutageOfClickHouseBlamesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := servertest.Start(t)
 		s.AddService(t, "prod/orders", nil)
-		s.Fail(fmt.Errorf("%w: connection refused: %w", clickhouse.ErrAway, context.DeadlineExceeded))
+		s.Fail(fmt.Errorf("%w: connection refused: %w", clickhouse.ErrUnavailable, context.DeadlineExceeded))
 
 		_, err := recommendations(s).GetRecommendation(t.Context(), &tidemarkv1.GetRecommendationRequest{Service: "prod/orders"})
 		require.NoError(t, err, "reads go on")
@@ -251,7 +251,7 @@ func TestStatusNamesProblemsWhileTheyLast(t *testing.T) {
 			named      string
 			begin, end func()
 		}{
-			{"away for a test", func() { s.Fail(fmt.Errorf("%w: away for a test", clickhouse.ErrAway)) }, func() { s.Fail(nil) }},
+			{"away for a test", func() { s.Fail(fmt.Errorf("%w: away for a test", clickhouse.ErrUnavailable)) }, func() { s.Fail(nil) }},
 			{"grant it", func() { s.Fail(fmt.Errorf("%w: grant it", clickhouse.ErrSetup)) }, func() { s.Fail(nil) }},
 			{
 				"such as prod/orders: quota exceeded",

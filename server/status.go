@@ -104,7 +104,7 @@ func (s *Server) checkHealth(ctx context.Context, read func(context.Context) (mo
 	var denied error // evaluations may go on although this query fails
 	err := s.worker.RetryOutages(ctx, func() (err error) {
 		health, err = read(ctx)
-		if !errors.Is(err, clickhouse.ErrAway) && ctx.Err() == nil {
+		if !errors.Is(err, clickhouse.ErrUnavailable) && ctx.Err() == nil {
 			denied, err = err, nil
 		}
 		return err

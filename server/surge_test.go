@@ -27,7 +27,7 @@ func addThrottled(t *testing.T, s *servertest.Server, service string, limit int6
 	}}))
 	s.SetUsage(service, 850, 800<<20)
 	require.False(t, model.HasChange(s.Evaluate(t, service)))
-	s.Surge(service, recommender.TroubleThrottled, limit)
+	s.Surge(service, recommender.IncidentThrottled, limit)
 	_, err := recommendations(s).Enqueue(t.Context(), &tidemarkv1.EnqueueRequest{Service: service, Trigger: tidemarkv1.Trigger_TRIGGER_SIGNAL, Surge: true})
 	require.NoError(t, err)
 }
@@ -117,8 +117,8 @@ func TestShortageOfCPUNeedsAttentionUnlessItIsAnswered(t *testing.T) {
 		require.Regexp(t, `2 services lack CPU or memory, .* such as prod/held, prod/held-limit: [^/]*on hold until 2099`, complaints(t, s))
 
 		time.Sleep(11 * time.Minute)
-		s.Surge("prod/held", recommender.TroubleThrottled, 1000)
-		s.Surge("prod/quota", recommender.TroubleThrottled, 1000)
+		s.Surge("prod/held", recommender.IncidentThrottled, 1000)
+		s.Surge("prod/quota", recommender.IncidentThrottled, 1000)
 		s.Evaluate(t, "prod/held")
 		revision := s.Evaluate(t, "prod/quota").GetRevision()
 		require.Contains(t, needAttention(), "prod/quota")

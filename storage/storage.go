@@ -13,7 +13,7 @@ import (
 
 // ErrUnavailable is wrapped by errors that mean an outage of the database. The server waits and retries after those. Other
 // errors count against the services in the call.
-var ErrUnavailable = clickhouse.ErrAway
+var ErrUnavailable = clickhouse.ErrUnavailable
 
 // Config says how to connect to ClickHouse. Only Addr is required.
 type Config struct {

@@ -115,7 +115,7 @@ func (t *product) detect() bool {
 		Throttled:   mean(p.scraped(p.throttled, scrapeInterval)),
 	})
 	if ok {
-		t.history.Trouble, p.signals = append(t.history.Trouble, signal), append(p.signals, p.now)
+		t.history.Incidents, p.signals = append(t.history.Incidents, signal), append(p.signals, p.now)
 	}
 	return ok
 }

@@ -111,7 +111,7 @@ func (t *tables) addSignals(now time.Time, c *playedContainer) {
 		sample.Throttled = 1
 	}
 	if signal, ok := t.detector.Add(sample); ok {
-		h.Trouble, t.hasNews = append(h.Trouble, signal), true
+		h.Incidents, t.hasNews = append(h.Incidents, signal), true
 	}
 	signal := recommender.Signal{Time: now, Kill: c.killed, MemoryBytes: h.Limits.MemoryBytes}
 	if c.killed {

@@ -40,7 +40,7 @@ const (
 	recheckDelay = time.Second
 	// maxOutageForRescues is how long rescues continue while the server is unreachable. After that, recommendations are out of date.
 	// Somebody may also have stopped the server on purpose, to stop all changes.
-	maxAbsence = time.Minute
+	maxOutageForRescues = time.Minute
 	// repeatDeferred is how often a stalled change is reported again, so that it keeps counting against the brake, which is the server's
 	// limit on scale-downs per hour.
 	repeatDeferred = 20 * time.Minute
@@ -83,23 +83,23 @@ type Config struct {
 type Agent struct {
 	Config
 
-	changes    allowance
-	rescues    allowance // for services that are running out of memory
-	surges     allowance
-	giveBacks  allowance // for other changes of only temporary CPU
-	backoff    workqueue.TypedRateLimiter[string]
-	controller Controller // nil if the actuator is not one
-	relay      Relay      // likewise
-	replica    Replica    // likewise
-	updating   sync.Mutex // held while a recommendation is taken in, and while an attempt ends
-	attempts   *prometheus.CounterVec
-	reports    *reports
-	applied    *appliedTargets
-	remainders *remainders // nil in a dry run
-	sizes      *sizes
-	paused     atomic.Bool               // by TogglePause
-	awaySince  atomic.Pointer[time.Time] // when the server was lost; nil while it is there
-	wasPaused  atomic.Bool               // what isPaused returned last
+	changes          limitedQueues
+	rescues          limitedQueues // for services that are running out of memory
+	surges           limitedQueues
+	temporaryChanges limitedQueues // for other changes of only temporary CPU
+	backoff          workqueue.TypedRateLimiter[string]
+	controller       Controller // nil if the actuator is not one
+	relay            Relay      // likewise
+	replica          Replica    // likewise
+	updating         sync.Mutex // held while a recommendation is taken in, and while an attempt ends
+	attempts         *prometheus.CounterVec
+	reports          *reports
+	applied          *appliedTargets
+	constraints      *constraintReporter // nil in a dry run
+	sizes            *sizes
+	paused           atomic.Bool               // by TogglePause
+	unreachableSince atomic.Pointer[time.Time] // when the server was lost; nil while it is there
+	wasPaused        atomic.Bool               // what isPaused returned last
 
 	mu       sync.Mutex
 	services map[string]*service // those that have to change, by name
@@ -131,10 +131,10 @@ func New(config Config) *Agent {
 		services: make(map[string]*service),
 	}
 	// Changes are evenly spaced, so that a scale-up never waits for the next minute. OOM kills come in bursts.
-	a.changes = a.newAllowance(config.MaxChangesPerMinute, 1)
-	a.rescues = a.newAllowance(config.MaxChangesPerMinute, max(1, config.MaxChangesPerMinute/2))
-	a.surges = a.newAllowance(temporaryRate*config.MaxChangesPerMinute, temporaryRate*config.MaxChangesPerMinute/2)
-	a.giveBacks = a.newAllowance(temporaryRate*config.MaxChangesPerMinute, 1)
+	a.changes = a.newLimitedQueues(config.MaxChangesPerMinute, 1)
+	a.rescues = a.newLimitedQueues(config.MaxChangesPerMinute, max(1, config.MaxChangesPerMinute/2))
+	a.surges = a.newLimitedQueues(temporaryRate*config.MaxChangesPerMinute, temporaryRate*config.MaxChangesPerMinute/2)
+	a.temporaryChanges = a.newLimitedQueues(temporaryRate*config.MaxChangesPerMinute, 1)
 	a.controller, _ = config.Actuator.(Controller)
 	a.replica, _ = config.Actuator.(Replica)
 	a.relay, _ = config.Actuator.(Relay)
@@ -149,7 +149,7 @@ func New(config Config) *Agent {
 	if config.DryRun {
 		sizer = nil
 	} else {
-		a.remainders = &remainders{reports: a.reports, agent: config.Name, isActing: a.isActing, services: map[string]*remainder{}}
+		a.constraints = &constraintReporter{reports: a.reports, agent: config.Name, isActing: a.isActing, services: map[string]*constraintState{}}
 	}
 	a.sizes = newSizes(sizer, config.Name, a.reports, a.applied, config.Logger)
 	return a
@@ -170,7 +170,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if a.controller != nil {
 		group.Go(func() error { return a.controller.Run(ctx, a.pauseReason) })
 	}
-	for _, w := range []allowance{a.changes, a.rescues, a.surges, a.giveBacks} {
+	for _, w := range []limitedQueues{a.changes, a.rescues, a.surges, a.temporaryChanges} {
 		group.Go(func() error { return a.work(ctx, w.first, w.limiter, 0) })
 		group.Go(func() error { return a.work(ctx, w.retries, w.limiter, w.limiter.pause) })
 		group.Go(func() error { return a.work(ctx, w.steps, newLimiter(0, 0), 0) })
@@ -209,7 +209,7 @@ func (a *Agent) follow(ctx context.Context) error {
 		case event.Removed != "":
 			a.update(event.Removed, nil)
 		case event.Synced:
-			a.awaySince.Store(nil)
+			a.unreachableSince.Store(nil)
 			if a.relay != nil {
 				a.relay.Synced()
 			}
@@ -220,7 +220,7 @@ func (a *Agent) follow(ctx context.Context) error {
 			}
 			a.Logger.InfoContext(ctx, "following the recommendations")
 		case event.Interrupted != nil:
-			a.setAway(ctx, event.Interrupted)
+			a.setUnreachable(ctx, event.Interrupted)
 		}
 	}
 	return nil
@@ -243,9 +243,9 @@ func (a *Agent) coverage() *tidemarkv1.Coverage {
 	return coverage
 }
 
-// setAway records that the server cannot be reached.
-func (a *Agent) setAway(ctx context.Context, err error) {
-	if a.awaySince.CompareAndSwap(nil, new(time.Now())) {
+// setUnreachable records that the server cannot be reached.
+func (a *Agent) setUnreachable(ctx context.Context, err error) {
+	if a.unreachableSince.CompareAndSwap(nil, new(time.Now())) {
 		a.Logger.WarnContext(ctx, "the server cannot be reached; trying again", "error", err)
 	}
 }
@@ -268,14 +268,14 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	}
 	if !isApplied && a.wantsChange(r) {
 		a.sizes.watch(name, nil)
-		a.remainders.observe(name, r)
+		a.constraints.observe(name, r)
 	} else {
 		a.sizes.watch(name, r)
 		if a.confirmsChange(r) {
 			a.setConfirmed(name)
 			return
 		}
-		a.remainders.observe(name, r)
+		a.constraints.observe(name, r)
 		r = nil
 	}
 	a.mu.Lock()
@@ -381,7 +381,7 @@ func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor
 		r, part := a.begin(name, queue)
 		queue.Done(name)
 		if r == nil {
-			limiter.giveBack(token)
+			limiter.returnToken(token)
 			<-busy
 			continue
 		}
@@ -412,7 +412,7 @@ func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor
 		case a.IsUpToDate(ctx, a.pending(name)) && a.mayChange(ctx):
 			return name, token, ctx.Err()
 		default:
-			limiter.giveBack(token)
+			limiter.returnToken(token)
 			queue.AddAfter(name, recheckDelay)
 		}
 		queue.Done(name)
@@ -478,7 +478,7 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 	}
 	a.updating.Unlock()
 	if !isOnlyTemporary(r) { // Temporary CPU starts no cool-down.
-		a.remainders.record(r.GetService(), err)
+		a.constraints.record(r.GetService(), err)
 	}
 	switch {
 	case next == nil:
@@ -533,7 +533,7 @@ func (a *Agent) finish(
 	s := a.services[r.GetService()]
 	newest := s.recommendation
 	isCurrent = newest == r
-	needsReport = !isCurrent || s.isNews(report)
+	needsReport = !isCurrent || s.needsReport(report)
 	s.busy, s.failing = false, model.IsRejection(report.GetOutcome())
 	if isCurrent && needsReport {
 		s.reported, s.reportTime = report, time.Now()
@@ -553,7 +553,7 @@ func (a *Agent) finish(
 }
 
 // needsReport reports whether the server should get a report about the service's newest recommendation.
-func (s *service) isNews(report *tidemarkv1.ReportScalingRequest) bool {
+func (s *service) needsReport(report *tidemarkv1.ReportScalingRequest) bool {
 	if s.reported.GetOutcome() != report.GetOutcome() || s.reported.GetMessage() != report.GetMessage() {
 		return true
 	}

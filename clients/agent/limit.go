@@ -74,7 +74,7 @@ func (l *limiter) delayLocked(freeFor time.Duration) time.Duration {
 }
 
 // returnToken frees a token that was not used.
-func (l *limiter) giveBack(token time.Time) {
+func (l *limiter) returnToken(token time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if i := slices.Index(l.tokens, token); i >= 0 {
@@ -87,5 +87,5 @@ func (l *limiter) fail(token time.Time) {
 	l.mu.Lock()
 	l.pausedUntil = time.Now().Add(max(0, time.Until(l.pausedUntil)) + l.pause)
 	l.mu.Unlock()
-	l.giveBack(token)
+	l.returnToken(token)
 }

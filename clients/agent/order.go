@@ -17,16 +17,16 @@ import (
 type queue = workqueue.TypedDelayingInterface[string]
 
 // limitedQueues is a rate limit, and the queues of the services that count against it. Each queue has its own workers.
-type allowance struct {
+type limitedQueues struct {
 	limiter *limiter
 	first   queue // services that have not been tried
 	retries queue // services whose last attempt failed or was refused
 	steps   queue // services whose change has begun, and needs no further token of the limiter
 }
 
-func (a *Agent) newAllowance(perMinute, burst int) allowance {
+func (a *Agent) newLimitedQueues(perMinute, burst int) limitedQueues {
 	ordered := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: newGrowthFirst(a.grows)})
-	return allowance{
+	return limitedQueues{
 		limiter: newLimiter(perMinute, burst),
 		first:   workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: ordered}),
 		retries: workqueue.NewTypedDelayingQueue[string](),
@@ -36,14 +36,14 @@ func (a *Agent) newAllowance(perMinute, burst int) allowance {
 
 // queuesOf returns the queues for the kind of change that a service needs. A change may take one step for each pod. Each kind has its own
 // queues and workers, so that no step of an urgent change waits behind the steps of less urgent ones.
-func (a *Agent) allowanceOf(s *service) allowance {
+func (a *Agent) queuesOf(s *service) limitedQueues {
 	switch {
 	case model.IsRescue(s.recommendation):
 		return a.rescues
 	case s.surge != nil:
 		return a.surges
 	case isOnlyTemporary(s.recommendation):
-		return a.giveBacks
+		return a.temporaryChanges
 	default:
 		return a.changes
 	}
@@ -52,7 +52,7 @@ func (a *Agent) allowanceOf(s *service) allowance {
 // firstQueue returns the queue for a service that has a new recommendation. A service whose last attempt has failed stays among the
 // retries, unless its change is urgent. Otherwise each new revision would put it ahead of other services.
 func (a *Agent) firstQueue(s *service) queue {
-	queues := a.allowanceOf(s)
+	queues := a.queuesOf(s)
 	isUrgent := queues == a.rescues || queues == a.surges
 	if s.failing && !isUrgent {
 		return queues.retries
@@ -63,7 +63,7 @@ func (a *Agent) firstQueue(s *service) queue {
 // nextQueue returns the queue for a service's next attempt, given the queue of its last one. The service stays under the rate limit
 // until its change has begun. Otherwise all services that failed during an outage of the receiver would change at once afterwards.
 func (a *Agent) nextQueue(s *service, from queue) queue {
-	queues := a.allowanceOf(s)
+	queues := a.queuesOf(s)
 	switch {
 	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from): // Only its surge has been tried so far.
 		return queues.first

@@ -63,7 +63,7 @@ func (a *Agent) isActing() bool { return a.replica == nil || a.replica.IsActing(
 // was suspended or when packets are dropped. So before each step of a scale-down, IsUpToDate asks the server whether the target still
 // holds.
 func (a *Agent) IsUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
-	isSynced := a.awaySince.Load() == nil
+	isSynced := a.unreachableSince.Load() == nil
 	lowersLimit := model.CPULimitChange(r) < 0
 	if !model.ScalesDown(r) && !lowersLimit {
 		return isSynced || r == nil || model.IsRescue(r)
@@ -111,10 +111,10 @@ func (a *Agent) pauseReason() Pause {
 	if _, err := os.Stat(a.StopFile); a.StopFile != "" && !errors.Is(err, fs.ErrNotExist) {
 		return PausedByStopFile
 	}
-	switch since := a.awaySince.Load(); {
+	switch since := a.unreachableSince.Load(); {
 	case since == nil:
 		return NotPaused
-	case time.Since(*since) > maxAbsence:
+	case time.Since(*since) > maxOutageForRescues:
 		return PausedByOutage
 	default:
 		return PausedByReconnect

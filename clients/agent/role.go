@@ -27,7 +27,7 @@ func (a *Agent) checkRole(ctx context.Context) error {
 		case codes.Unauthenticated, codes.Unimplemented:
 			return false, fmt.Errorf("check the token's role: %w", err)
 		}
-		a.setAway(ctx, err)
+		a.setUnreachable(ctx, err)
 		return false, nil
 	})
 }

@@ -21,7 +21,7 @@ func (e *Export) PrintAdvice(ctx context.Context, server Server) error {
 	if err != nil {
 		return err
 	}
-	if recommendations, err = e.usable(&plan{}, recommendations); err != nil {
+	if recommendations, err = e.usable(&selection{}, recommendations); err != nil {
 		return err
 	}
 	recommendations = slices.DeleteFunc(recommendations, func(r *tidemarkv1.Recommendation) bool { return !hasAutoscalerAdvice(r) })

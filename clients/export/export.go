@@ -47,7 +47,7 @@ type Export struct {
 }
 
 // selection is the result of an export's first step: the services to export, and what is left out.
-type plan struct {
+type selection struct {
 	manifest.Services
 	due             int      // how many of the chosen services change
 	leftOut         int      // how many of the chosen services cannot be changed by a patch
@@ -58,12 +58,12 @@ type plan struct {
 }
 
 // selectServices reads the selected services, and chooses those to export. It prints a note about each change that is left out.
-func (e *Export) plan(ctx context.Context, server Server) (*plan, error) {
+func (e *Export) selectServices(ctx context.Context, server Server) (*selection, error) {
 	recommendations, err := e.read(ctx, server)
 	if err != nil {
 		return nil, err
 	}
-	s := &plan{}
+	s := &selection{}
 	recommendations, err = e.usable(s, recommendations)
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func (e *Export) read(ctx context.Context, server Server) (selected []*tidemarkv
 //
 // A service without an evaluation is an error under two flags. --check would otherwise pass without having judged the service, and --all
 // would print a file that lacks the size from the service's last export.
-func (e *Export) usable(s *plan, all []*tidemarkv1.Recommendation) (usable []*tidemarkv1.Recommendation, err error) {
+func (e *Export) usable(s *selection, all []*tidemarkv1.Recommendation) (usable []*tidemarkv1.Recommendation, err error) {
 	var colliding, unevaluated []string
 	for _, r := range all {
 		switch {

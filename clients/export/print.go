@@ -14,7 +14,7 @@ import (
 
 // PrintPatches prints a Kustomize patch for each object that should change.
 func (e *Export) PrintPatches(ctx context.Context, server Server) error {
-	s, err := e.plan(ctx, server)
+	s, err := e.selectServices(ctx, server)
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (e *Export) PrintPatches(ctx context.Context, server Server) error {
 
 // PrintValues prints the resources for the values of a Helm chart, for each service that should change.
 func (e *Export) PrintValues(ctx context.Context, server Server) error {
-	s, err := e.plan(ctx, server)
+	s, err := e.selectServices(ctx, server)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (e *Export) PrintValues(ctx context.Context, server Server) error {
 }
 
 // print prints the documents, and returns the error with which the export ends, or nil.
-func (e *Export) print(s *plan, documents []manifest.Document) error {
+func (e *Export) print(s *selection, documents []manifest.Document) error {
 	if err := manifest.Print(e.Stdout, documents); err != nil {
 		return err
 	}

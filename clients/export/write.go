@@ -38,7 +38,7 @@ type Target struct {
 
 // Write changes the files of the services for which a change is due, and prints the text for a pull request.
 func (e *Export) Write(ctx context.Context, server Server, target Target) error {
-	s, err := e.plan(ctx, server)
+	s, err := e.selectServices(ctx, server)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ const (
 	minAdmissionTimeout, maxAdmissionTimeout = time.Second, 30 * time.Second
 	// maxPodCreationTime is how soon after the webhook's answer a pod has to appear. If it does not, the agent assumes that the API server
 	// has refused it. That covers causes that the agent cannot check, such as the rules of a policy engine.
-	maxCreation = 5 * time.Second
+	maxPodCreationTime = 5 * time.Second
 )
 
 // admission is the mutating webhook that sizes new pods. The agent resizes pods in place and leaves the template alone, so a new pod would
@@ -49,10 +49,10 @@ const (
 type admission struct {
 	*Controller
 
-	files       atomic.Pointer[secretfile.Renewable[*tls.Certificate]] // the certificate from --admission-cert
-	certificate atomic.Pointer[certificate]                            // the generated certificate, without that flag
-	registered  atomic.Bool                                            // the API server trusts the certificate
-	replicas    *http.Transport                                        // to the webhooks of the other replicas
+	files            atomic.Pointer[secretfile.Renewable[*tls.Certificate]] // the certificate from --admission-cert
+	certificate      atomic.Pointer[certificate]                            // the generated certificate, without that flag
+	registered       atomic.Bool                                            // the API server trusts the certificate
+	replicaTransport *http.Transport                                        // to the webhooks of the other replicas
 
 	// When many pods are created at once, their calls share reads and computations through these caches. See newPod.
 	namespaceReads *burstCache[*corev1.Namespace]
@@ -66,26 +66,26 @@ type admission struct {
 	noteWrites     atomic.Int64 // counts writes of notes, so that no call shares a read from before a write
 	endReads       context.CancelFunc
 
-	excused *utilcache.Expiring // by workloadKey; see expectUnsizedPod
-	probes  sync.Map            // by token, whether the webhook has been called for that dry run; see isCalledFor
+	expectedUnsized *utilcache.Expiring // by workloadKey; see expectUnsizedPod
+	evictionTokens  sync.Map            // by token, whether the webhook has been called for that dry run; see isCalledFor
 }
 
 func newAdmission(k *Controller) *admission {
 	serving, endReads := context.WithCancel(context.Background())
 	a := &admission{
-		Controller:     k,
-		endReads:       endReads,
-		namespaceReads: newBurstCache[*corev1.Namespace](serving, k),
-		jobReads:       newBurstCache[workloadKey](serving, k),
-		workloadReads:  newBurstCache[*pods.Workload](serving, k),
-		nodeReads:      newBurstCache[[]corev1.Node](serving, k),
-		volumeReads:    newBurstCache[planner.Volume](serving, k),
-		limitReads:     newBurstCache[planner.Constraints](serving, k),
-		placements:     newBurstCache[placement](serving, k),
-		admittedSizes:  newBurstCache[map[string]pods.Size](serving, k),
-		excused:        utilcache.NewExpiring(),
+		Controller:      k,
+		endReads:        endReads,
+		namespaceReads:  newBurstCache[*corev1.Namespace](serving, k),
+		jobReads:        newBurstCache[workloadKey](serving, k),
+		workloadReads:   newBurstCache[*pods.Workload](serving, k),
+		nodeReads:       newBurstCache[[]corev1.Node](serving, k),
+		volumeReads:     newBurstCache[planner.Volume](serving, k),
+		limitReads:      newBurstCache[planner.Constraints](serving, k),
+		placements:      newBurstCache[placement](serving, k),
+		admittedSizes:   newBurstCache[map[string]pods.Size](serving, k),
+		expectedUnsized: utilcache.NewExpiring(),
 	}
-	a.replicas = &http.Transport{
+	a.replicaTransport = &http.Transport{
 		DialTLSContext: a.dialReplica, IdleConnTimeout: time.Minute, MaxConnsPerHost: forwardConnections, MaxIdleConnsPerHost: forwardConnections,
 	}
 	return a
@@ -100,7 +100,7 @@ func (a *admission) serve(ctx context.Context) error {
 		TLSConfig: &tls.Config{GetCertificate: a.getCertificate},
 	}
 	context.AfterFunc(ctx, func() { _ = server.Close() })
-	defer a.replicas.CloseIdleConnections()
+	defer a.replicaTransport.CloseIdleConnections()
 	defer a.endReads()
 	err := server.ServeTLS(a.options.Admission, "", "")
 	if ctx.Err() != nil {
@@ -141,7 +141,7 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.actions.WithLabelValues("admit").Inc()
 	}
 	if namespace := a.namespace(request.Namespace); namespace != nil {
-		namespace.admitted.Store(time.Now().Unix())
+		namespace.lastWebhookCall.Store(time.Now().Unix())
 	}
 	_ = json.NewEncoder(w).Encode(admissionv1.AdmissionReview{TypeMeta: review.TypeMeta, Response: response}) // The caller may be gone.
 }
@@ -149,7 +149,7 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // mutate returns the patch for a new pod, or nil. The context must have the API server's deadline.
 func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest) ([]byte, error) {
 	if request.Kind.Kind == "Eviction" {
-		return nil, a.recordProbe(ctx, request)
+		return nil, a.recordEvictionCall(ctx, request)
 	}
 	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
 		return nil, nil
@@ -187,14 +187,14 @@ func (a *admission) isCalledFor(evict func(annotations map[string]string) error)
 		return false, evict(nil)
 	}
 	token := rand.Text()
-	a.probes.Store(token, false)
+	a.evictionTokens.Store(token, false)
 	err := evict(map[string]string{dryrun.TokenAnnotation: token})
-	isCalled, _ := a.probes.LoadAndDelete(token)
+	isCalled, _ := a.evictionTokens.LoadAndDelete(token)
 	return isCalled.(bool), err
 }
 
 // recordEvictionCall handles the webhook's call for an eviction. If the eviction has a token of isCalledFor, it records the call.
-func (a *admission) recordProbe(ctx context.Context, request *admissionv1.AdmissionRequest) error {
+func (a *admission) recordEvictionCall(ctx context.Context, request *admissionv1.AdmissionRequest) error {
 	if ctx.Err() != nil {
 		return ctx.Err() // The caller has given up. A call for a pod would have failed too, so this one does not count.
 	}
@@ -202,7 +202,7 @@ func (a *admission) recordProbe(ctx context.Context, request *admissionv1.Admiss
 	if err := json.Unmarshal(request.Object.Raw, &eviction); err != nil {
 		return err
 	}
-	a.probes.CompareAndSwap(eviction.Annotations[dryrun.TokenAnnotation], false, true)
+	a.evictionTokens.CompareAndSwap(eviction.Annotations[dryrun.TokenAnnotation], false, true)
 	return nil
 }
 
@@ -221,7 +221,7 @@ func (a *admission) forgetWorkload(key workloadKey) {
 	}
 	a.noteWrites.Add(1)
 	if c := a.cachesOf(key.namespace); c != nil {
-		c.operated.Delete(key)
+		c.operatorWorkloads.Delete(key)
 	}
 }
 
@@ -232,7 +232,7 @@ func (a *admission) awaitPod(w *pods.Workload) {
 	if _, isAwaited := a.awaitedPods.LoadOrStore(key, now); isAwaited {
 		return
 	}
-	time.AfterFunc(maxCreation, func() {
+	time.AfterFunc(maxPodCreationTime, func() {
 		if since, _ := a.awaitedPods.Load(key); since != now {
 			return // A pod has appeared.
 		}
@@ -249,7 +249,7 @@ func (a *admission) awaitPod(w *pods.Workload) {
 // pods with a boost, and for the pods of operators, which do not report a refusal.
 func (k *Controller) hasLostPod(w *pods.Workload) bool {
 	since, ok := k.awaitedPods.Load(keyOf(w))
-	return ok && time.Since(since.(time.Time)) > maxCreation
+	return ok && time.Since(since.(time.Time)) > maxPodCreationTime
 }
 
 // wantsBoost reports whether a container of a workload has a startup boost in its recommendation.
@@ -301,7 +301,7 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 }
 
 // expectUnsizedPod records that a new pod of a workload does not get its noted size on purpose, so that checkSized does not warn of it.
-func (a *admission) excuse(key workloadKey) { a.excused.Set(key, nil, time.Minute) }
+func (a *admission) expectUnsizedPod(key workloadKey) { a.expectedUnsized.Set(key, nil, time.Minute) }
 
 // checkSized warns if a pod has just been created without its noted size, which means that the webhook has not answered for it. Nothing
 // else would show that: the failurePolicy is Ignore, so the API server only logs a call that fails or times out. The admission may be nil.
@@ -315,7 +315,7 @@ func (a *admission) checkSized(pod *corev1.Pod) {
 	}
 	namespace := a.namespace(pod.Namespace)
 	w, _ := a.cachesOf(pod.Namespace).lastKnown(key)
-	_, isExpected := a.excused.Get(key)
+	_, isExpected := a.expectedUnsized.Get(key)
 	if namespace == nil || w == nil || isExpected || w.CheckOwnership() != nil || len(boostedContainers(pod)) > 0 {
 		return
 	}
@@ -325,7 +325,7 @@ func (a *admission) checkSized(pod *corev1.Pod) {
 	}
 	w = withAmountsOf(pod, w) // A pod with the size of another template, or from another webhook, is no failure.
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		wasNoted := !note.Read(w, container.Name, now).Changed().After(created)
+		wasNoted := !note.Read(w, container.Name, now).ChangeTime().After(created)
 		if wasNoted && pods.SizeOf(note.Admit(w, container, now)) != pods.SizeOf(container.Resources) {
 			namespace.warnOfUnsizedPod(a.options.Monitor, pod.Name)
 			return

@@ -38,13 +38,13 @@ const resizeAnswerLifetime = 5 * time.Second
 var podKind = builtInKind{"", "pods", &corev1.Pod{}}
 
 // watchPermissions returns the permissions that an informer for a kind needs.
-func (k builtInKind) rights() []right {
-	return []right{{"list", k.group, k.resource}, {"watch", k.group, k.resource}}
+func (k builtInKind) watchPermissions() []permission {
+	return []permission{{"list", k.group, k.resource}, {"watch", k.group, k.resource}}
 }
 
 // isForbidden reports whether one of the permissions to watch a kind is missing.
-func (k builtInKind) isForbidden(missing []right) bool {
-	return slices.ContainsFunc(k.rights(), func(r right) bool { return slices.Contains(missing, r) })
+func (k builtInKind) isForbidden(missing []permission) bool {
+	return slices.ContainsFunc(k.watchPermissions(), func(r permission) bool { return slices.Contains(missing, r) })
 }
 
 // caches hold the pods and workloads of a namespace or of the whole cluster. Once they are synced, they can be used as a reader.
@@ -57,11 +57,11 @@ type caches struct {
 	latest map[builtInKind]cache.MutationCache
 	// operatorWorkloads has the last read of each workload that is or belongs to a custom resource, by workloadKey. Custom resources are
 	// not watched.
-	operated sync.Map
+	operatorWorkloads sync.Map
 }
 
 // startCaches runs informers until ctx ends. It returns nil if a permission that they need is missing.
-func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) *caches {
+func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, namespace string, missing []permission) *caches {
 	kinds := slices.AppendSeq([]builtInKind{podKind}, maps.Values(builtInKinds))
 	if slices.ContainsFunc(kinds, func(kind builtInKind) bool { return kind.isForbidden(missing) }) {
 		return nil
@@ -201,7 +201,7 @@ func (c *caches) cronJobsIn(namespace string) (keys []workloadKey) {
 func (c *caches) keyOf(object any) workloadKey {
 	switch object := object.(type) {
 	case *corev1.Pod:
-		if pods.IsRunInTrouble(object) { // A guess from the Job's name is enough to have the CronJob reconciled.
+		if pods.IsFailingJobPod(object) { // A guess from the Job's name is enough to have the CronJob reconciled.
 			return cmp.Or(cronJobByName(c.controller.actuator.Operators.ownerOf(object)), anyCronJob(object.Namespace))
 		}
 		return c.controller.actuator.Operators.ownerOf(object)
@@ -220,14 +220,14 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Worklo
 		return w, nil
 	}
 	if _, isBuiltIn := builtInKinds[key.kind]; isBuiltIn && c.getBuiltIn(key) == nil {
-		c.operated.Delete(key)
+		c.operatorWorkloads.Delete(key)
 		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
 	}
 	w, err := c.controller.actuator.getWorkload(ctx, key)
 	if apierrors.IsNotFound(err) {
-		c.operated.Delete(key)
+		c.operatorWorkloads.Delete(key)
 	} else if err == nil && w.Resource() != nil {
-		c.operated.Store(key, w)
+		c.operatorWorkloads.Store(key, w)
 	}
 	return w, err
 }
@@ -246,7 +246,7 @@ func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
 			return w, kind == nil
 		}
 	}
-	last, _ := c.operated.Load(key)
+	last, _ := c.operatorWorkloads.Load(key)
 	w, _ = last.(*pods.Workload)
 	return w, false
 }

@@ -43,7 +43,7 @@ const verticalLifetime = time.Minute
 
 // watchConstraints runs informers until ctx ends. A failing informer is not reported. Steps then list its objects instead, and report it if
 // that fails too.
-func (c *caches) watchConstraints(ctx context.Context, running *sync.WaitGroup, namespace string, missing []right) {
+func (c *caches) watchConstraints(ctx context.Context, running *sync.WaitGroup, namespace string, missing []permission) {
 	c.constraints = map[builtInKind]*watch.Informer{}
 	actuator := c.controller.actuator
 	for _, kind := range constraintKinds {
@@ -67,7 +67,7 @@ func (s *step) mayUseWatches() bool {
 }
 
 // watchedObjects returns the objects of a kind in the step's namespace from an informer. It returns false if they have to be listed.
-func watched[T any](s *step, kind builtInKind) ([]T, bool) {
+func watchedObjects[T any](s *step, kind builtInKind) ([]T, bool) {
 	c := s.controller.cachesOf(s.Workload.Namespace)
 	if c == nil || !s.mayUseWatches() {
 		return nil, false
@@ -88,13 +88,13 @@ func watched[T any](s *step, kind builtInKind) ([]T, bool) {
 
 // watchedOrListed returns the objects of a kind in the step's namespace.
 func watchedOrListed[T any](ctx context.Context, s *step, kind builtInKind) ([]T, error) {
-	if items, ok := watched[T](s, kind); ok {
+	if items, ok := watchedObjects[T](s, kind); ok {
 		return items, nil
 	}
-	return listed[T](ctx, s, kind)
+	return listObjects[T](ctx, s, kind)
 }
 
-func listed[T any](ctx context.Context, s *step, kind builtInKind) (items []T, _ error) {
+func listObjects[T any](ctx context.Context, s *step, kind builtInKind) (items []T, _ error) {
 	list, err := kind.client(s.actuator.Client).Get().Namespace(s.Workload.Namespace).Resource(kind.resource).Do(ctx).Get()
 	if err != nil {
 		return nil, err
@@ -118,9 +118,9 @@ func stripConstraint(object runtime.Object) runtime.Object {
 // readQuotas adds the ResourceQuotas to the constraints. Their usage changes with each pod and each resize, so a step that may write lists
 // them from the API server. It trusts the watch only if that shows no quotas.
 func (s *step) readQuotas(ctx context.Context) (err error) {
-	quotas, ok := watched[corev1.ResourceQuota](s, quotaKind)
+	quotas, ok := watchedObjects[corev1.ResourceQuota](s, quotaKind)
 	if !ok || (len(quotas) > 0 && !s.isFromCaches) {
-		quotas, err = listed[corev1.ResourceQuota](ctx, s, quotaKind)
+		quotas, err = listObjects[corev1.ResourceQuota](ctx, s, quotaKind)
 	}
 	s.Constraints.Quotas = append(s.Constraints.Quotas, quotas...)
 	return err

@@ -89,7 +89,7 @@ type Controller struct {
 	lastNewPods     sync.Map              // by workloadKey, when the webhook was last called for one of its pods
 	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
-	groups          workqueue.TypedDelayingInterface[string] // the services that have groups; see maintainGroups
+	groupQueue      workqueue.TypedDelayingInterface[string] // the services that have groups; see maintainGroups
 	cgroups         *pods.Cgroups
 	admission       *admission  // nil without a webhook
 	selection       *selection  // nil without Options.NamespaceSelector
@@ -99,7 +99,7 @@ type Controller struct {
 	nodes           nodeCache
 	version         versionCache
 	prober          *dryrun.Prober
-	sharer          *sharer
+	sharer          *roomSharer
 	newNamespace    chan struct{}
 
 	refusedEvictions    *utilcache.Expiring // of evictionRefusal
@@ -155,7 +155,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 			cache.NamespaceIndex: func(r any) ([]string, error) { return []string{locate(r).namespace}, nil },
 		}, cache.Indices{}),
 		queue:        workqueue.NewTypedDelayingQueue[workloadKey](),
-		groups:       workqueue.NewTypedDelayingQueue[string](),
+		groupQueue:   workqueue.NewTypedDelayingQueue[string](),
 		cgroups:      pods.NewCgroups(),
 		started:      time.Now(),
 		paused:       func() agent.Pause { return agent.NotPaused },
@@ -167,7 +167,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 			Help: "Actions of the Kubernetes agent to keep pods at the applied size: admit, resize, nudge, replace, restore, give_way or move.",
 		}, []string{"action"}),
 	}
-	k.sharer = newSharer(k)
+	k.sharer = newRoomSharer(k)
 	k.refusedEvictions, k.volumeLimits, k.noteRemovals = utilcache.NewExpiring(), utilcache.NewExpiring(), utilcache.NewExpiring()
 	k.sizeRecords, k.verticalAutoscalers = utilcache.NewExpiring(), utilcache.NewExpiring()
 	k.prober = dryrun.NewProber(&probedCluster{actuator.Client, utilcache.NewExpiring()}, clock.RealClock{})
@@ -197,7 +197,7 @@ func (k *Controller) Run(ctx context.Context, paused func() agent.Pause) error {
 	group, ctx := errgroup.WithContext(ctx)
 	context.AfterFunc(ctx, k.queue.ShutDown)
 	group.Go(func() error { return k.runNamespaces(ctx) })
-	group.Go(func() error { return k.keepUpGroups(ctx) })
+	group.Go(func() error { return k.maintainGroups(ctx) })
 	group.Go(func() error { return k.sharer.run(ctx) })
 	if k.selection != nil {
 		group.Go(func() error { return k.selection.run(ctx) })
@@ -291,7 +291,7 @@ func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool 
 	k.follow(key.namespace)
 	k.enqueueService(r)
 	if len(r.GetGroups()) > 0 {
-		k.groups.Add(service)
+		k.groupQueue.Add(service)
 	}
 	return true
 }
@@ -370,8 +370,8 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 }
 
 // addStateTo adds what the Controller remembers to a snapshot for the planner.
-func (k *Controller) describe(s *planner.Snapshot) {
-	s.Cgroups, s.Rests = k.staleCgroups(s.Pods), k.sharer.rests.Load()
+func (k *Controller) addStateTo(s *planner.Snapshot) {
+	s.Cgroups, s.LoanPauses = k.staleCgroups(s.Pods), k.sharer.loanPauses.Load()
 	started, pause := k.status()
 	s.Agent.Started, s.Agent.Pause = k.election.actsSince(started), pause
 	s.HasLostPod = k.hasLostPod(s.Workload)
@@ -441,21 +441,21 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 	}
 	// Waiting for the lock and the reads may have taken a while, so a newer recommendation may have arrived.
 	s.Recommendation, s.Admitted, s.isConfirmed = cmp.Or(k.latest(r.GetService()), r), r, true
-	action, err := state.take(ctx, s)
-	if isOutcome(&action, err) {
+	action, err := state.runStep(ctx, s)
+	if endsChange(&action, err) {
 		k.enqueue(keyOf(s.Workload)) // Only a reconciliation renews the agent's warnings.
 	}
-	return s.report(&action, err)
+	return s.toApplyResult(&action, err)
 }
 
 // runStep runs a step with what is remembered of its service, and remembers the result.
-func (w *workloadState) take(ctx context.Context, s *step) (planner.Decision, error) {
+func (w *workloadState) runStep(ctx context.Context, s *step) (planner.Decision, error) {
 	id := idOf(&s.Service)
 	last := w.services[id]
 	s.History, s.Admitted = last.history, cmp.Or(s.Admitted, last.admitted)
 	action, err := s.run(ctx)
 	next := serviceState{history: s.History, hasLeft: s.IsLeaving && (last.hasLeft || err == nil)}
-	if action.IsOpen && !isOutcome(&action, err) {
+	if action.HasActiveChange && !endsChange(&action, err) {
 		next.admitted = s.Admitted
 	}
 	w.services[id] = next
@@ -473,7 +473,7 @@ func (w *workloadState) containersOf(workload *pods.Workload) (containers []stri
 }
 
 // endsChange reports whether a step has ended its change, by completing or refusing it.
-func isOutcome(action *planner.Decision, err error) bool {
+func endsChange(action *planner.Decision, err error) bool {
 	if err != nil {
 		return isRefused(err)
 	}
@@ -490,7 +490,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool {
 		return id.kind == key.kind && !slices.ContainsFunc(services, func(s planner.Service) bool { return s.Workload.Pool.Name == id.pool })
 	})
-	k.sharer.keepStakes(key, services)
+	k.sharer.retainCommitments(key, services)
 	again := planner.Never
 	var failures, problems, warnings error
 	for _, service := range services {
@@ -499,20 +499,20 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 		if s.IsLeaving && state.services[idOf(&service)].hasLeft && s.isTakenOver() {
 			continue
 		}
-		action, err := state.take(ctx, s)
+		action, err := state.runStep(ctx, s)
 		if err != nil {
 			failures, again = errors.Join(failures, err), min(again, 5*planner.PollInterval)
 		}
-		if err == nil && !action.IsOpen { // During a change, the agent calls Apply again and reports its result.
+		if err == nil && !action.HasActiveChange { // During a change, the agent calls Apply again and reports its result.
 			k.reportOutage(s, action.Outage)
 			again = min(again, action.Delay)
 		}
-		hasEndedChange := action.IsOpen && isOutcome(&action, err)
+		hasEndedChange := action.HasActiveChange && endsChange(&action, err)
 		if hasEndedChange {
-			size, limits, err := s.report(&action, err)
+			size, limits, err := s.toApplyResult(&action, err)
 			k.outcomes.Store(s.Admitted.GetService(), outcome{s.Admitted, size, limits, err})
 		}
-		if host := k.sharer.host.Load(); host != nil && (hasEndedChange || action.HurriesChange) {
+		if host := k.sharer.host.Load(); host != nil && (hasEndedChange || action.IsRescueOverdue) {
 			host.Hurry(service.Recommendation.GetService())
 		}
 		again = min(again, action.Revisit)
@@ -520,7 +520,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 		if undoneNote != "" {
 			again = min(again, removalTime/2) // No event tells when the copy of the note in memory expires.
 		}
-		problems, warnings = s.join(problems, action.Problem), s.join(s.join(warnings, action.Warning), undoneNote)
+		problems, warnings = s.appendMessage(problems, action.Problem), s.appendMessage(s.appendMessage(warnings, action.Warning), undoneNote)
 	}
 	k.options.Monitor.SetProblem(fmt.Sprint(key), problems)
 	k.options.Monitor.SetWarning(fmt.Sprint(key), warnings)
@@ -530,11 +530,11 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 // isTakenOver reports whether another agent sizes a service whose namespace no longer matches this agent's selector. It must be called
 // after this agent has undone its own changes. A size in the note, the agents' annotation on the workload, is then the other agent's.
 func (s *step) isTakenOver() bool {
-	return !s.Workload.OptedOut() && note.Read(s.Workload, s.Container, time.Now()).HasOwnSize()
+	return !s.Workload.OptedOut() && note.Read(s.Workload, s.Container, time.Now()).GoalDiffersFromTemplate()
 }
 
 // appendMessage adds a problem or a warning about the step's container to those of the workload's other containers. The text may be empty.
-func (s *step) join(others error, text string) error {
+func (s *step) appendMessage(others error, text string) error {
 	switch {
 	case text == "":
 		return others
@@ -567,7 +567,7 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey, state *w
 	if err != nil {
 		return nil, err
 	}
-	parts, err := k.divide(ctx, w, found)
+	parts, err := k.splitByPool(ctx, w, found)
 	for _, part := range parts {
 		recommendations := k.recommendationsOf(part.Workload)
 		containers := slices.AppendSeq(note.Containers(part.Workload), maps.Keys(recommendations))

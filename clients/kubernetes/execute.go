@@ -62,13 +62,13 @@ func (s *step) execute(ctx context.Context, action planner.Decision) (int, error
 	}
 	if len(action.Writes) > 0 {
 		s.actuator.record(ctx, s.Workload, action.EventFor(cmp.Or(s.Admitted, s.Recommendation)), action.Describe(s.Container, s.Recommendation))
-		s.count(&action)
+		s.countAction(&action)
 	}
 	return len(action.Writes), nil
 }
 
 // countAction counts an executed action in the metrics. If the action has moved a pod to another node, it also tells Tidemark's server.
-func (s *step) count(action *planner.Decision) {
+func (s *step) countAction(action *planner.Decision) {
 	if s.actuator.DryRun {
 		return
 	}
@@ -190,7 +190,7 @@ func (s *step) resizePod(ctx context.Context, write planner.ResizePod) error {
 	}
 	s.controller.recordResize(patched)
 	for _, container := range slices.Concat(patched.Spec.Containers, patched.Spec.InitContainers) {
-		if container.Name == write.Container && !pods.SizeOf(container.Resources).Has(pods.SizeOf(write.Resources)) {
+		if container.Name == write.Container && !pods.SizeOf(container.Resources).HasRequestsOf(pods.SizeOf(write.Resources)) {
 			return refuse("the pod %s did not get the requested size: a webhook changed it", pod.Name)
 		}
 	}

@@ -77,7 +77,7 @@ func (p *Probe) SetPause(pause agent.Pause) {
 // Close ends the goroutines of a controller that does not run.
 func (p *Probe) Close() {
 	p.controller.queue.ShutDown()
-	p.controller.groups.ShutDown()
+	p.controller.groupQueue.ShutDown()
 }
 
 // IsWatching reports whether all informers of a namespace have synced.
@@ -108,7 +108,7 @@ type Stepper struct{ *Actuator }
 func (s Stepper) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, error) {
 	k := NewController(s.Actuator, Options{})
 	defer k.queue.ShutDown()
-	defer k.groups.ShutDown()
+	defer k.groupQueue.ShutDown()
 	k.started = time.Time{} // An agent that has just started waits with some steps.
 	return k.Apply(ctx, r)
 }

@@ -47,7 +47,7 @@ type copier interface {
 	// firstReplicas returns with how many of the wanted replicas a copy may be created.
 	firstReplicas(ctx context.Context, name string, wanted int32) (int32, error)
 	// checkReady returns an error unless a copy has exactly that many replicas, all ready and up to date. With 0, it may then be deleted.
-	checkSettled(ctx context.Context, object *unstructured.Unstructured, replicas int32) error
+	checkReady(ctx context.Context, object *unstructured.Unstructured, replicas int32) error
 	// prepareToGrow returns an error while a copy cannot get more replicas. It may edit the object.
 	prepareToGrow(object *unstructured.Unstructured) error
 }
@@ -152,7 +152,7 @@ func checkOwnership(object metav1.Object) error {
 }
 
 // recordChange logs a write and creates its Event. Except in a dry run, it returns an error that has the agent call again after the delay.
-func (c *groupChange) changed(ctx context.Context, delay time.Duration, format string, args ...any) error {
+func (c *groupChange) recordChange(ctx context.Context, delay time.Duration, format string, args ...any) error {
 	c.record(ctx, c.service.Workload, planner.Scaled, fmt.Sprintf(format, args...))
 	if c.DryRun {
 		return nil
@@ -190,7 +190,7 @@ func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error
 	if updated, err := c.update(ctx, g, object, wanted); updated || err != nil {
 		return err
 	}
-	return c.checkSettled(ctx, object, wanted)
+	return c.checkReady(ctx, object, wanted)
 }
 
 // fill gives an object the labels and the spec of a group. existing is the present copy, or nil for a new one.
@@ -234,7 +234,7 @@ func (c *groupChange) create(ctx context.Context, g *tidemarkv1.Group) error {
 	if _, err := c.objects.Create(ctx, object, metav1.CreateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, planner.PollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
+	return c.recordChange(ctx, planner.PollInterval, "created the group %s with %d replicas", g.GetName(), replicas)
 }
 
 // update brings the spec and the replicas of a copy up to date, and reports whether it had to change anything.
@@ -248,7 +248,7 @@ func (c *groupChange) update(ctx context.Context, g *tidemarkv1.Group, object *u
 		if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 			return false, err
 		}
-		return true, c.changed(ctx, planner.PollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
+		return true, c.recordChange(ctx, planner.PollInterval, "updated the group %s, with %d replicas", g.GetName(), replicas)
 	case replicas != c.replicasOf(object):
 		return true, c.scaleCopy(ctx, object, replicas)
 	default:
@@ -264,7 +264,7 @@ func (c *groupChange) scaleCopy(ctx context.Context, object *unstructured.Unstru
 	if _, err := c.objects.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: c.dryRun()}); err != nil {
 		return err
 	}
-	return c.changed(ctx, planner.PollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
+	return c.recordChange(ctx, planner.PollInterval, "scaled the group %s from %d to %d replicas", object.GetLabels()[labelname.Group], c.replicasOf(object), replicas)
 }
 
 // remove scales a copy to zero, and deletes it once it is empty. Its volumes stay.
@@ -272,7 +272,7 @@ func (c *groupChange) remove(ctx context.Context, object *unstructured.Unstructu
 	if c.replicasOf(object) > 0 {
 		return c.scaleCopy(ctx, object, 0)
 	}
-	if err := c.checkSettled(ctx, object, 0); err != nil {
+	if err := c.checkReady(ctx, object, 0); err != nil {
 		return err
 	}
 	checked := &metav1.Preconditions{UID: new(object.GetUID()), ResourceVersion: new(object.GetResourceVersion())}
@@ -280,21 +280,21 @@ func (c *groupChange) remove(ctx context.Context, object *unstructured.Unstructu
 	if err != nil && !apierrors.IsNotFound(err) {
 		return err
 	}
-	return c.changed(ctx, planner.NextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
+	return c.recordChange(ctx, planner.NextStepDelay, "deleted the group %s", object.GetLabels()[labelname.Group])
 }
 
 // maintainGroups regularly checks the groups whose target does not change, until ctx ends. The agent does not call Apply for those, but
 // their copies still have to follow edits of the base.
-func (k *Controller) keepUpGroups(ctx context.Context) error {
-	context.AfterFunc(ctx, k.groups.ShutDown)
+func (k *Controller) maintainGroups(ctx context.Context) error {
+	context.AfterFunc(ctx, k.groupQueue.ShutDown)
 	for {
-		service, _ := k.groups.Get()
+		service, _ := k.groupQueue.Get()
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		var warning error
 		if r := k.latest(service); len(r.GetGroups()) > 0 {
-			err := k.withWorkload(ctx, k.actuator.locate(r), func(ctx context.Context, _ *workloadState) error { return k.keepUpGroupsOf(ctx, r) })
+			err := k.withWorkload(ctx, k.actuator.locate(r), func(ctx context.Context, _ *workloadState) error { return k.maintainGroupsOf(ctx, r) })
 			again := groupsInterval
 			if next, ok := errors.AsType[*agent.Error](err); ok && next.Outcome == deferred {
 				err, again = nil, next.RetryAfter
@@ -302,14 +302,14 @@ func (k *Controller) keepUpGroups(ctx context.Context) error {
 			if err != nil && slices.ContainsFunc(r.GetGroups(), func(g *tidemarkv1.Group) bool { return g.GetChangeTime() != nil }) {
 				warning = fmt.Errorf("the groups of %s are not kept up to date: %w", service, err)
 			}
-			k.groups.AddAfter(service, again)
+			k.groupQueue.AddAfter(service, again)
 		}
 		k.options.Monitor.SetWarning("groups of "+service, warning)
-		k.groups.Done(service)
+		k.groupQueue.Done(service)
 	}
 }
 
-func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommendation) error {
+func (k *Controller) maintainGroupsOf(ctx context.Context, r *tidemarkv1.Recommendation) error {
 	if _, pause := k.status(); k.latest(r.GetService()) != r || pause != agent.NotPaused {
 		return wait(planner.PollInterval, "it has a newer recommendation, or the agent is paused")
 	}
@@ -323,7 +323,7 @@ func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommend
 	var first error
 	for _, g := range r.GetGroups() {
 		if !model.ChangesGroup(g) {
-			first = cmp.Or(first, c.describeGroupError(g, c.keepUpGroup(ctx, g)))
+			first = cmp.Or(first, c.describeGroupError(g, c.maintainGroup(ctx, g)))
 		}
 	}
 	return first
@@ -334,7 +334,7 @@ func (k *Controller) keepUpGroupsOf(ctx context.Context, r *tidemarkv1.Recommend
 //
 // A copy may have replicas although the recommendation wants none and knows of none. It is then removed only if the recommendation is based
 // on usage data.
-func (c *groupChange) keepUpGroup(ctx context.Context, g *tidemarkv1.Group) error {
+func (c *groupChange) maintainGroup(ctx context.Context, g *tidemarkv1.Group) error {
 	object, err := c.findCopy(ctx, g)
 	switch {
 	case errors.Is(err, errForeign):

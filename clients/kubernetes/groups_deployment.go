@@ -60,7 +60,7 @@ func (*deploymentCopier) firstReplicas(_ context.Context, _ string, wanted int32
 
 func (*deploymentCopier) prepareToGrow(*unstructured.Unstructured) error { return nil }
 
-func (*deploymentCopier) checkSettled(_ context.Context, object *unstructured.Unstructured, replicas int32) error {
+func (*deploymentCopier) checkReady(_ context.Context, object *unstructured.Unstructured, replicas int32) error {
 	var d appsv1.Deployment
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, &d); err != nil {
 		return err

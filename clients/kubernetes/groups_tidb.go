@@ -171,7 +171,7 @@ func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
 }
 
 // checkReady reads the copy's StatefulSet too, because the status of a TidbCluster does not say which spec it is about.
-func (t *tidbCopier) checkSettled(ctx context.Context, object *unstructured.Unstructured, replicas int32) error {
+func (t *tidbCopier) checkReady(ctx context.Context, object *unstructured.Unstructured, replicas int32) error {
 	set, err := t.client.AppsV1().StatefulSets(object.GetNamespace()).Get(ctx, object.GetName()+"-"+t.component, metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err) && replicas == 0:

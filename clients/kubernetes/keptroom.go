@@ -22,7 +22,7 @@ func (s *step) readKeptRoom() {
 // publishCommitments tells the other services which room this one counts on, before the writes of its action are made. It returns false if
 // another step has begun an eviction since this one read the kept room. The step then has to decide again, or the two might count on the
 // same room.
-func (s *step) shareStake(action *planner.Decision) bool {
+func (s *step) publishCommitments(action *planner.Decision) bool {
 	if s.actuator.DryRun {
 		return true
 	}
@@ -38,26 +38,26 @@ func (s *step) shareStake(action *planner.Decision) bool {
 		s.evictions = shared.evictions
 	}
 	if isWatched { // Without a watch, no later step would update or remove the commitments.
-		shared.setStakeLocked(keyOf(s.Workload), idOf(&s.Service), action.Stake)
+		shared.setCommitmentsLocked(keyOf(s.Workload), idOf(&s.Service), action.Commitments)
 	}
 	return true
 }
 
 // keptForOthers returns the room that is kept for the evicted pods of all services except that of the asking step. It also returns how many
 // evictions have begun so far.
-func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions int) {
+func (s *roomSharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions int) {
 	own := keyOf(asking.Workload)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, w := range asking.incomplete {
-		if key := keyOf(w); key != own && s.stakes[key] == nil {
+	for _, w := range asking.workloadsInTransit {
+		if key := keyOf(w); key != own && s.commitments[key] == nil {
 			kept = append(kept, planner.KeptRoom(w, asking.Agent, time.Now())...)
 		}
 	}
-	for key, stakes := range s.stakes {
-		for id := range stakes {
+	for key, byService := range s.commitments {
+		for id := range byService {
 			if key != own || id != idOf(&asking.Service) {
-				kept = append(kept, stakes[id].Kept...)
+				kept = append(kept, byService[id].Kept...)
 			}
 		}
 	}
@@ -67,24 +67,24 @@ func (s *sharer) keptForOthers(asking *step) (kept []room.KeptRoom, evictions in
 // readWorkloadsInTransit finds the workloads that have a terminating or an unscheduled pod, while the agent has only just started. It may
 // not have taken a step for them yet, so only their notes (the agent's annotations) tell which room to keep. The workloads of operators are
 // in no cache, and are read from the API server.
-func (s *step) readIncompleteWorkloads(ctx context.Context) {
-	s.incomplete = nil
+func (s *step) readWorkloadsInTransit(ctx context.Context) {
+	s.workloadsInTransit = nil
 	if !s.Agent.IsStarting(time.Now()) {
 		return
 	}
 	k := s.controller
-	for key, from := range k.findIncompleteWorkloads() {
+	for key, from := range k.findWorkloadsInTransit() {
 		if !k.Covers(key.namespace) || !k.actuator.supports(key.kind) {
 			continue
 		}
 		if w, err := from.getWorkload(ctx, key); err == nil && !w.OptedOut() { // Its own step reports an error.
-			s.incomplete = append(s.incomplete, w)
+			s.workloadsInTransit = append(s.workloadsInTransit, w)
 		}
 	}
 }
 
 // findWorkloadsInTransit returns the workloads that have a terminating or an unscheduled pod, each with the caches that hold it.
-func (k *Controller) findIncompleteWorkloads() map[workloadKey]*caches {
+func (k *Controller) findWorkloadsInTransit() map[workloadKey]*caches {
 	all := map[*caches]bool{}
 	for _, n := range k.followedNamespaces() {
 		all[n.caches.Load()] = true

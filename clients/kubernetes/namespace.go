@@ -24,21 +24,21 @@ import (
 
 const (
 	// permissionsInterval is how often missing permissions are checked again.
-	rightsInterval = 5 * time.Minute
+	permissionsInterval = 5 * time.Minute
 	// recentCallWindow is how long a call of the webhook counts as recent.
-	webhookMemory = 5 * time.Minute
+	recentCallWindow = 5 * time.Minute
 	// unsizedWarningTime is how long the status names the pods that the webhook has failed to size, and maxUnsizedNames is how many it
 	// names.
-	unsizedMemory   = 10 * time.Minute
-	maxUnsizedNames = 3
+	unsizedWarningTime = 10 * time.Minute
+	maxUnsizedNames    = 3
 	// maxFirstList is how long changes in a new namespace wait for its informers.
 	maxFirstList = 15 * time.Second
 )
 
 // permission is a verb on a resource, as in an RBAC rule.
-type right struct{ verb, group, resource string }
+type permission struct{ verb, group, resource string }
 
-func (r right) String() string {
+func (r permission) String() string {
 	if strings.Contains(r.group, ".") { // of an operator
 		return r.verb + " " + r.resource + "." + r.group
 	}
@@ -46,21 +46,21 @@ func (r right) String() string {
 }
 
 // patchPods is the permission to record on a pod what has become of its startup boost.
-var patchPods = right{"patch", "", "pods"}
+var patchPods = permission{"patch", "", "pods"}
 
 // createPods is the permission to try, by a dry run, whether a pod would be admitted with a size.
-var createPods = right{"create", "", "pods"}
+var createPods = permission{"create", "", "pods"}
 
 // permissions returns the permissions that the agent checks.
-func (k *Controller) rights() []right {
-	needed := podKind.rights()
+func (k *Controller) permissions() []permission {
+	needed := podKind.watchPermissions()
 	for _, kind := range []string{pods.StatefulSet, pods.Deployment, pods.DaemonSet, pods.CronJob} {
-		needed = append(needed, builtInKinds[kind].rights()...)
+		needed = append(needed, builtInKinds[kind].watchPermissions()...)
 	}
 	for _, kind := range constraintKinds {
-		needed = append(needed, kind.rights()...)
+		needed = append(needed, kind.watchPermissions()...)
 	}
-	needed = append(needed, []right{
+	needed = append(needed, []permission{
 		patchPods,
 		createPods,
 		{"patch", "", "pods/resize"},
@@ -76,9 +76,9 @@ func (k *Controller) rights() []right {
 		{"get", "apps", "controllerrevisions"},
 	}...)
 	for _, kind := range k.actuator.Operators.enabled() {
-		needed = append(needed, right{"get", kind.Group, kind.Plural}, right{"patch", kind.Group, kind.Plural})
+		needed = append(needed, permission{"get", kind.Group, kind.Plural}, permission{"patch", kind.Group, kind.Plural})
 		if kind.Workload != nil {
-			needed = append(needed, right{"get", kind.Workload.Group, kind.Workload.Plural})
+			needed = append(needed, permission{"get", kind.Workload.Group, kind.Workload.Plural})
 		}
 	}
 	return needed
@@ -86,7 +86,7 @@ func (k *Controller) rights() []right {
 
 // findMissingPermissions returns those of some permissions that the agent lacks in a namespace, or in the whole cluster. It tries until the
 // API server answers or ctx ends, and calls failed after each attempt that does not succeed.
-func (k *Controller) findMissing(ctx context.Context, namespace string, unchecked []right, failed func()) (missing []right) {
+func (k *Controller) findMissingPermissions(ctx context.Context, namespace string, unchecked []permission, failed func()) (missing []permission) {
 	subject := "permissions in " + namespace
 	defer k.options.Monitor.SetProblem(subject, nil)
 	for len(unchecked) > 0 && ctx.Err() == nil {
@@ -114,13 +114,13 @@ func (k *Controller) findMissing(ctx context.Context, namespace string, unchecke
 
 // namespace is the state of a namespace that the agent follows.
 type namespace struct {
-	name       string
-	followed   time.Time          // since when
-	stop       context.CancelFunc // nil until it runs; guarded by Controller.mu
-	started    chan struct{}      // closed when it has caches, or cannot get any now
-	setStarted func()
-	caches     atomic.Pointer[caches] // nil until they are synced
-	admitted   atomic.Int64           // when the webhook was last called for it, in Unix seconds
+	name            string
+	followed        time.Time          // since when
+	stop            context.CancelFunc // nil until it runs; guarded by Controller.mu
+	started         chan struct{}      // closed when it has caches, or cannot get any now
+	setStarted      func()
+	caches          atomic.Pointer[caches] // nil until they are synced
+	lastWebhookCall atomic.Int64           // when the webhook was last called for it, in Unix seconds
 
 	mayPatchPods atomic.Bool
 
@@ -163,7 +163,7 @@ func (k *Controller) cachesOf(name string) *caches {
 func (k *Controller) runNamespaces(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
-	missing := k.findMissing(ctx, metav1.NamespaceAll, k.rights(), func() {
+	missing := k.findMissingPermissions(ctx, metav1.NamespaceAll, k.permissions(), func() {
 		for _, n := range k.followedNamespaces() {
 			n.setStarted()
 		}
@@ -190,7 +190,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 				running.Go(func() { k.runNamespace(ctx, n, cluster, missing) })
 				continue
 			}
-			isWanted := k.selection.includes(name) || slices.Contains(wanted, name)
+			isWanted := k.selection.needsWatch(name) || slices.Contains(wanted, name)
 			if !isWanted && !n.hasNewPods() {
 				n.stop()
 				delete(k.namespaces, name)
@@ -208,7 +208,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 
 // runNamespace warns of missing permissions in a namespace, and watches it as soon as they allow that, until ctx ends. c holds the caches
 // of the whole cluster, or is nil.
-func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, missing []right) {
+func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, missing []permission) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	subject := "permissions in " + n.name
@@ -216,7 +216,7 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 	defer k.options.Monitor.SetWarning(webhookSubject(n.name), nil)
 	serve := sync.OnceFunc(func() { running.Go(func() { c.serve(ctx, n) }) })
 	for ctx.Err() == nil {
-		missing = k.findMissing(ctx, n.name, missing, n.setStarted)
+		missing = k.findMissingPermissions(ctx, n.name, missing, n.setStarted)
 		n.mayPatchPods.Store(!slices.Contains(missing, patchPods))
 		if c == nil {
 			c = k.startCaches(ctx, &running, n.name, missing)
@@ -237,7 +237,7 @@ func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, 
 			k.actuator.Logger.WarnContext(ctx, "permissions are missing", "error", warning)
 		}
 		k.options.Monitor.SetWarning(subject, warning)
-		ctxtime.Sleep(ctx, rightsInterval)
+		ctxtime.Sleep(ctx, permissionsInterval)
 	}
 }
 
@@ -256,7 +256,7 @@ func (n *namespace) awaitFirstList(ctx context.Context) {
 
 // hasNewPods reports whether the webhook has recently been called for the namespace.
 func (n *namespace) hasNewPods() bool {
-	return time.Since(time.Unix(n.admitted.Load(), 0)) < webhookMemory
+	return time.Since(time.Unix(n.lastWebhookCall.Load(), 0)) < recentCallWindow
 }
 
 func webhookSubject(namespace string) string { return "the webhook in " + namespace }
@@ -276,7 +276,7 @@ func (n *namespace) warnOfUnsizedPod(status *monitor.Monitor, pod string) {
 	status.SetWarning(webhookSubject(n.name), fmt.Errorf("in the namespace %s, pods have started without their noted size (%s), because the API server "+
 		"had no answer from the admission webhook: check its namespaceSelector and timeout, and that the control plane may reach its port; "+
 		"private GKE clusters open only 443 and 10250", n.name, names))
-	time.AfterFunc(unsizedMemory, func() {
+	time.AfterFunc(unsizedWarningTime, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if n.unsizedPods == count {

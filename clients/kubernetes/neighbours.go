@@ -46,7 +46,7 @@ func (k *Controller) watchAllPods(ctx context.Context, running *sync.WaitGroup) 
 	informer := watch.New(watch.Config{
 		Client:  watch.RESTClient(podKind.client(k.actuator.Client), podKind.resource, metav1.NamespaceAll, "status.phase!=Succeeded,status.phase!=Failed"),
 		Strip:   watch.KeepValue(func(pod runtime.Object) *room.Neighbour { return room.NeighbourOf(pod.(*corev1.Pod)) }),
-		Example: podKind.example, Handler: watch.OnChange(n.replace), Subject: subject, Remedy: howToSeeAllPods,
+		Example: podKind.example, Handler: watch.OnChange(n.update), Subject: subject, Remedy: howToSeeAllPods,
 		Report: func(err error) { k.options.Monitor.SetWarning(subject, err) }, Logger: k.actuator.Logger,
 	})
 	n.hasOwnWatch.Store(true)
@@ -68,7 +68,7 @@ func (n *neighbours) observe(old, pod *corev1.Pod) {
 	if pod != nil {
 		after = room.NeighbourOf(pod)
 	}
-	n.replace(before, after)
+	n.update(before, after)
 }
 
 // successorDelay is how long a controller and the scheduler may take to put a new pod in the place of one that is gone.
@@ -78,7 +78,7 @@ const successorDelay = 5 * time.Second
 //
 // A deleted pod that its controller may replace stays in the store for successorDelay. A raise that waits for free capacity would otherwise
 // take the capacity of a neighbour that only restarts, and leave its new pod without a node or a share of the quota.
-func (n *neighbours) replace(before, after *room.Neighbour) {
+func (n *neighbours) update(before, after *room.Neighbour) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	changed := cmp.Or(after, before)

@@ -74,14 +74,14 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 		p.workload = p.inPoolOfPod(ctx)
 	}
 	namespace, _ := namespaceRead.wait(ctx) // If this fails, the namespace's setting arrives with the next recommendation.
-	if p.offWait(p.workload, namespace) > 0 {
-		p.excuse(key)
+	if p.remainingOffTime(p.workload, namespace) > 0 {
+		p.expectUnsizedPod(key)
 		return nil
 	}
 	removeBoosts(p.pod) // This may be a second call, after another webhook has changed the pod.
-	placed := p.place(ctx)
-	placed.smaller = p.withinRelease(placed.smaller)
-	placed = p.withinPolicies(ctx, placed)
+	placed := p.decidePlacement(ctx)
+	placed.smaller = p.limitToRelease(placed.smaller)
+	placed = p.limitToAdmitted(ctx, placed)
 	note.AdmitPod(p.workload, p.pod, placed.smaller, time.Now())
 	for container, boost := range placed.boosts {
 		addBoost(p.pod, container, boost)
@@ -90,7 +90,7 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 		return nil
 	}
 	if len(placed.smaller) > 0 || kube.IsSizedByVPA(p.pod.Annotations) {
-		p.excuse(key)
+		p.expectUnsizedPod(key)
 	}
 	if p.workload.IsCustom() || len(placed.boosts) > 0 {
 		p.awaitPod(p.workload)
@@ -198,7 +198,7 @@ type placement struct {
 
 // decidePlacement returns the pod's placement. Computing it takes work for each pod in the cluster. So it is decided for all pods that the
 // workload lacks at once, and equal pods share the result.
-func (p *newPod) place(ctx context.Context) placement {
+func (p *newPod) decidePlacement(ctx context.Context) placement {
 	w, boosted := p.workload, p.containersToBoost(ctx)
 	// A dry run preempts no pod, and the agent's own dry runs have to ask about the full size.
 	mayPreempt := !p.isDryRun && room.MayPreempt(p.pod) && p.isRaised()
@@ -232,7 +232,7 @@ func (p *newPod) place(ctx context.Context) placement {
 
 // limitToRelease lowers the memory of a pod of an earlier release, if only a later release has needed the noted memory. It takes and
 // returns the sizes that replace the noted ones, by container.
-func (p *newPod) withinRelease(smaller map[string]pods.Size) map[string]pods.Size {
+func (p *newPod) limitToRelease(smaller map[string]pods.Size) map[string]pods.Size {
 	sizes, recommendations := map[string]pods.Size{}, p.recommendationsOf(p.workload)
 	maps.Copy(sizes, smaller) // Equal pods share that map.
 	for _, container := range kube.LongRunning(&p.pod.Spec) {
@@ -249,7 +249,7 @@ func (p *newPod) withinRelease(smaller map[string]pods.Size) map[string]pods.Siz
 //
 // A team can write the note, and this webhook may run last. Without the check, a team could use the note to exceed a maximum that another
 // mutating webhook enforces.
-func (p *newPod) withinPolicies(ctx context.Context, placed placement) placement {
+func (p *newPod) limitToAdmitted(ctx context.Context, placed placement) placement {
 	var questions []dryrun.Question
 	w, pod := p.workload, p.pod.DeepCopy()
 	lasting := map[string]pods.Size{} // the sizes without boosts

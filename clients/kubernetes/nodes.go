@@ -40,8 +40,8 @@ type nodeList struct {
 	items []corev1.Node  // nil until a list has succeeded
 	index map[string]int // of each in the items, by name
 	// hasCgroupFix holds the nodes whose kubelet also updates the cgroup of a pod that is down. See pods.HasCgroupFix.
-	fixed map[string]bool
-	time  time.Time
+	hasCgroupFix map[string]bool
+	time         time.Time
 }
 
 // find returns nil for an unknown node.
@@ -73,11 +73,11 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 	if err != nil {
 		return last.items, err
 	}
-	fresh := &nodeList{items: []corev1.Node{}, index: map[string]int{}, fixed: map[string]bool{}, time: time.Now()}
+	fresh := &nodeList{items: []corev1.Node{}, index: map[string]int{}, hasCgroupFix: map[string]bool{}, time: time.Now()}
 	for _, node := range list.Items {
 		fresh.index[node.Name] = len(fresh.items)
 		if pods.HasCgroupFix(&node) {
-			fresh.fixed[node.Name] = true
+			fresh.hasCgroupFix[node.Name] = true
 		}
 		fresh.items = append(fresh.items, corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: node.Name, Labels: node.Labels, CreationTimestamp: node.CreationTimestamp},
@@ -97,7 +97,7 @@ func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
 	stale := k.cgroups.Stale(all, time.Now())
 	if nodes := k.nodes.last.Load(); nodes != nil {
 		for i := range all {
-			if nodes.fixed[all[i].Spec.NodeName] {
+			if nodes.hasCgroupFix[all[i].Spec.NodeName] {
 				delete(stale, all[i].UID)
 			}
 		}
@@ -131,7 +131,7 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 func (s *step) readPodsInTransit(ctx context.Context) {
 	neighbours := s.controller.sharer.neighbours
 	s.Constraints.SeesAllPods, s.Constraints.Departed = neighbours.seesAll(), neighbours.departedFrom(s.Workload.Namespace)
-	s.readIncompleteWorkloads(ctx)
+	s.readWorkloadsInTransit(ctx)
 }
 
 // nodeLifetime returns how old the list of nodes may be for this step. It has to be fresher if the step may move a pod to another node.

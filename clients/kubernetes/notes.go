@@ -28,7 +28,7 @@ import (
 const noteLifetime = 30 * 24 * time.Hour
 
 // annotationMemory holds annotations that cannot be stored on their objects. The zero value is empty.
-type memory struct {
+type annotationMemory struct {
 	mu    sync.Mutex
 	memos map[string]memo
 }
@@ -39,7 +39,7 @@ type memo struct {
 }
 
 // set keeps an annotation. A nil value removes it.
-func (m *memory) set(key, annotation string, value *string, lifetime time.Duration) {
+func (m *annotationMemory) set(key, annotation string, value *string, lifetime time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.memos, func(_ string, old memo) bool { return time.Now().After(old.expires) })
@@ -54,7 +54,7 @@ func (m *memory) set(key, annotation string, value *string, lifetime time.Durati
 	m.memos[key] = memo{annotations, time.Now().Add(lifetime)}
 }
 
-func (m *memory) get(key string) map[string]string {
+func (m *annotationMemory) get(key string) map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if time.Now().After(m.memos[key].expires) {
@@ -125,7 +125,7 @@ const (
 	longestNotePause = time.Hour
 	// removalCountLifetime is how long the removals stay counted after that pause. The next write may come only with the next OOM kill, and
 	// the kubelet waits up to five minutes before it restarts the container.
-	removalMemory = 10 * time.Minute
+	removalCountLifetime = 10 * time.Minute
 )
 
 type noteKey struct {
@@ -148,7 +148,7 @@ func (s *step) countRemovals(annotation string, value *string) {
 	if removals > toleratedRemovals {
 		pause := min(removalTime<<min(removals-toleratedRemovals-1, 8), longestNotePause)
 		s.actuator.notes.set(keyOf(s.Workload).path(), annotation, value, pause)
-		remembered = pause + removalMemory
+		remembered = pause + removalCountLifetime
 	}
 	k.noteRemovals.Set(key, removals, remembered)
 	if value == nil {

@@ -28,7 +28,7 @@ import (
 type Operators struct {
 	client dynamic.Interface
 	kinds  []*operator.Kind
-	memory memory // the agent's annotations for resources that must not be annotated, by UID
+	memory annotationMemory // the agent's annotations for resources that must not be annotated, by UID
 }
 
 // NewOperators enables kinds of custom resource. Each is the name of a built-in description, such as cloudnative-pg, or the path

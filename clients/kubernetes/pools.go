@@ -38,7 +38,7 @@ func (k *Controller) splitOf(w *pods.Workload) kube.Split {
 }
 
 // splitByPool returns the workload and the pods of each pool. A workload that is not split has one pool, without a name.
-func (k *Controller) divide(ctx context.Context, w *pods.Workload, all []corev1.Pod) (parts []planner.Service, _ error) {
+func (k *Controller) splitByPool(ctx context.Context, w *pods.Workload, all []corev1.Pod) (parts []planner.Service, _ error) {
 	if w.Kind != pods.DaemonSet {
 		return []planner.Service{{Workload: w, Pods: all}}, nil
 	}
@@ -92,7 +92,7 @@ func (k *Controller) readPool(ctx context.Context, w *pods.Workload, pool string
 	if err != nil {
 		return w, nil, err
 	}
-	parts, err := k.divide(ctx, w, all)
+	parts, err := k.splitByPool(ctx, w, all)
 	if err != nil {
 		return w, nil, err
 	}

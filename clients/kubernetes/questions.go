@@ -89,16 +89,16 @@ func (c *probedCluster) readControllerRevision(ctx context.Context, namespace, n
 }
 
 // answerQuestions adds the answers to some questions to the snapshot, which must be from the API server.
-func (s *step) answer(ctx context.Context, questions []dryrun.Question) {
+func (s *step) answerQuestions(ctx context.Context, questions []dryrun.Question) {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
 	for _, q := range questions {
-		s.Answers = append(s.Answers, planner.Answered{Question: q, Answer: s.controller.prober.Ask(ctx, set, s.Main, q)})
+		s.Answers = append(s.Answers, planner.AnsweredQuestion{Question: q, Answer: s.controller.prober.Ask(ctx, set, s.Main, q)})
 	}
 }
 
 // readDeclaredSizes reads the container's size in the template from which each pod was made. It does so only while some pods may be from an
 // earlier template than the workload's.
-func (s *step) readDeclared(ctx context.Context) error {
+func (s *step) readDeclaredSizes(ctx context.Context) error {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
 	mayGetTemplate := func(pod *pods.Replica) bool { return pod.WasResized() || pod.Spec.NodeName == "" }
 	if len(note.Containers(s.Workload)) == 0 && !slices.ContainsFunc(set.Replicas, mayGetTemplate) {

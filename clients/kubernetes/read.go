@@ -105,7 +105,7 @@ func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 	}
 	return slices.DeleteFunc(list.Items, func(pod corev1.Pod) bool {
 		_, name := pods.OwnerOf(&pod)
-		if slices.Contains(w.ActiveJobs, name) || !pods.IsRunInTrouble(&pod) {
+		if slices.Contains(w.ActiveJobs, name) || !pods.IsFailingJobPod(&pod) {
 			return !slices.Contains(w.ActiveJobs, name)
 		}
 		job, err := a.Client.BatchV1().Jobs(w.Namespace).Get(ctx, name, metav1.GetOptions{})
@@ -141,7 +141,7 @@ func (s *step) readCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps, s.readFailedCreates, s.readTurnedOff, s.readDeclared,
+	afterPods := s.readConstraints(ctx, s.readQuotasAgain, s.readNodes, s.readScaleUps, s.readFailedCreates, s.readTurnedOff, s.readDeclaredSizes,
 		s.readPreemption)
 	s.Cgroups, s.SizeRecords = s.controller.staleCgroups(s.Pods), s.controller.sizeRecordsOf(s.Pods, s.Container)
 	if err := errors.Join(beforePods, afterPods); err != nil {
@@ -171,7 +171,7 @@ func (s *step) awaitsOnlyKubelets() bool {
 	}
 	target := pods.SizeFromAPI(s.Recommendation.GetTarget(), nil)
 	return !slices.ContainsFunc(set.Replicas, func(pod *pods.Replica) bool {
-		return !pod.Size.Has(target) || pod.Obstacle() != nil || pod.Spec.NodeName == ""
+		return !pod.Size.HasRequestsOf(target) || pod.ResizeObstacle() != nil || pod.Spec.NodeName == ""
 	})
 }
 

@@ -127,7 +127,7 @@ func (s *selection) latest(service string) *tidemarkv1.Recommendation {
 }
 
 // needsWatch reports whether a namespace matches, or has only recently stopped matching. It is false for a nil selection.
-func (s *selection) includes(namespace string) bool {
+func (s *selection) needsWatch(namespace string) bool {
 	return s != nil && (!s.excludes(namespace) || s.isLeaving(namespace))
 }
 

@@ -31,40 +31,40 @@ const (
 
 // roomSharer collects the commitments of a Controller's services: their loans, the room that they lack, and the room that is kept for their
 // evicted pods. Every few seconds it finds out where loans have to be returned, and enqueues the workloads that have borrowed there.
-type sharer struct {
+type roomSharer struct {
 	controller *Controller
 	neighbours *neighbours
-	rests      atomic.Pointer[room.Rests]
+	loanPauses atomic.Pointer[room.LoanPauses]
 	host       atomic.Pointer[agent.Agent] // nil unless an agent runs the Controller
 
-	mu        sync.Mutex
-	stakes    map[workloadKey]map[serviceID]room.Stake // empty commitments are left out
-	evictions int                                      // how many evictions have begun; see publishCommitments
+	mu          sync.Mutex
+	commitments map[workloadKey]map[serviceID]room.Commitments // empty commitments are left out
+	evictions   int                                            // how many evictions have begun; see publishCommitments
 
 	eventsRead map[string]time.Time // when the Events of each namespace were last read; only run uses it
 }
 
-func newSharer(k *Controller) *sharer {
-	return &sharer{controller: k, neighbours: newNeighbours(), stakes: map[workloadKey]map[serviceID]room.Stake{}, eventsRead: map[string]time.Time{}}
+func newRoomSharer(k *Controller) *roomSharer {
+	return &roomSharer{controller: k, neighbours: newNeighbours(), commitments: map[workloadKey]map[serviceID]room.Commitments{}, eventsRead: map[string]time.Time{}}
 }
 
 // Attach implements agent.Mediator.
 func (k *Controller) Attach(a *agent.Agent) { k.sharer.host.Store(a) }
 
 // setCommitmentsLocked replaces the commitments of a workload's service. s.mu must be held.
-func (s *sharer) setStakeLocked(key workloadKey, id serviceID, commitments room.Stake) {
+func (s *roomSharer) setCommitmentsLocked(key workloadKey, id serviceID, commitments room.Commitments) {
 	if commitments.IsEmpty() {
 		s.dropLocked(key, func(other serviceID) bool { return other == id })
 		return
 	}
-	if s.stakes[key] == nil {
-		s.stakes[key] = map[serviceID]room.Stake{}
+	if s.commitments[key] == nil {
+		s.commitments[key] = map[serviceID]room.Commitments{}
 	}
-	s.stakes[key][id] = commitments
+	s.commitments[key][id] = commitments
 }
 
 // retainCommitments forgets the commitments of a workload, apart from those of some services.
-func (s *sharer) keepStakes(key workloadKey, services []planner.Service) {
+func (s *roomSharer) retainCommitments(key workloadKey, services []planner.Service) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dropLocked(key, func(id serviceID) bool {
@@ -73,19 +73,19 @@ func (s *sharer) keepStakes(key workloadKey, services []planner.Service) {
 }
 
 // dropLocked forgets the commitments of some services of a workload. s.mu must be held.
-func (s *sharer) dropLocked(key workloadKey, isDropped func(serviceID) bool) {
-	maps.DeleteFunc(s.stakes[key], func(id serviceID, _ room.Stake) bool { return isDropped(id) })
-	if len(s.stakes[key]) == 0 {
-		delete(s.stakes, key)
+func (s *roomSharer) dropLocked(key workloadKey, isDropped func(serviceID) bool) {
+	maps.DeleteFunc(s.commitments[key], func(id serviceID, _ room.Commitments) bool { return isDropped(id) })
+	if len(s.commitments[key]) == 0 {
+		delete(s.commitments, key)
 	}
 }
 
 // listCommitments returns the commitments of all services, and the workload of each loan.
-func (s *sharer) listStakes() (all []room.Stake, borrowers map[room.Loan]workloadKey) {
+func (s *roomSharer) listCommitments() (all []room.Commitments, borrowers map[room.Loan]workloadKey) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	borrowers = map[room.Loan]workloadKey{}
-	for key, byService := range s.stakes {
+	for key, byService := range s.commitments {
 		for _, commitments := range byService {
 			all = append(all, commitments)
 			for _, loan := range commitments.Loans {
@@ -97,26 +97,26 @@ func (s *sharer) listStakes() (all []room.Stake, borrowers map[room.Loan]workloa
 }
 
 // run renews the pauses of lending until ctx ends.
-func (s *sharer) run(ctx context.Context) error {
+func (s *roomSharer) run(ctx context.Context) error {
 	for {
 		ctxtime.Sleep(ctx, shareInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		_ = s.controller.confinePanic(ctx, "the sharing of nodes and quotas", func() { s.share(ctx) }) // The status shows it.
+		_ = s.controller.confinePanic(ctx, "the sharing of nodes and quotas", func() { s.renewLoanPauses(ctx) }) // The status shows it.
 	}
 }
 
 // renewLoanPauses computes where lending is paused, and enqueues the workloads that have a loan there.
-func (s *sharer) share(ctx context.Context) {
+func (s *roomSharer) renewLoanPauses(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, shareTimeout)
 	defer cancel()
-	commitments, borrowers := s.listStakes()
-	if len(borrowers) == 0 && s.rests.Load().IsEmpty() {
+	commitments, borrowers := s.listCommitments()
+	if len(borrowers) == 0 && s.loanPauses.Load().IsEmpty() {
 		return
 	}
 	var nodeNames []string
-	cluster := &room.Cluster{Stakes: commitments, Inventory: room.Inventory{Neighbours: s.neighbours.all(), SeesAllPods: s.neighbours.seesAll()}}
+	cluster := &room.Cluster{Commitments: commitments, Inventory: room.Inventory{Neighbours: s.neighbours.all(), SeesAllPods: s.neighbours.seesAll()}}
 	maps.DeleteFunc(s.eventsRead, func(_ string, read time.Time) bool { return time.Since(read) >= failedCreateInterval })
 	for loan := range borrowers {
 		nodeNames = append(nodeNames, loan.Node)
@@ -126,17 +126,17 @@ func (s *sharer) share(ctx context.Context) {
 	cluster.Nodes, err = s.controller.nodes.get(ctx, s.controller.actuator.Client, nodeListLifetime, nodeNames)
 	s.logFailure(ctx, "nodes", err)
 
-	pauses := s.rests.Load().Renewed(cluster, time.Now())
-	s.rests.Store(pauses)
+	pauses := s.loanPauses.Load().Renewed(cluster, time.Now())
+	s.loanPauses.Store(pauses)
 	for loan, key := range borrowers {
-		if _, isPaused := pauses.Forbid(loan); isPaused {
+		if _, isPaused := pauses.FindPausedPlace(loan); isPaused {
 			s.controller.enqueue(key)
 		}
 	}
 }
 
 // readFailedCreates returns the Events of refused pods in a namespace, unless they have just been read.
-func (s *sharer) readFailedCreates(ctx context.Context, namespace string) []corev1.Event {
+func (s *roomSharer) readFailedCreates(ctx context.Context, namespace string) []corev1.Event {
 	if _, isRead := s.eventsRead[namespace]; isRead {
 		return nil
 	}
@@ -150,7 +150,7 @@ func (s *sharer) readFailedCreates(ctx context.Context, namespace string) []core
 }
 
 // logFailure logs only at the debug level, because the steps of the services report an unreachable API server already.
-func (s *sharer) logFailure(ctx context.Context, what string, err error) {
+func (s *roomSharer) logFailure(ctx context.Context, what string, err error) {
 	if err != nil {
 		s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)
 	}

@@ -116,7 +116,7 @@ func (a *admission) forward(ctx context.Context, address string, review []byte, 
 	if err != nil {
 		return nil, err
 	}
-	response, err := a.replicas.RoundTrip(request)
+	response, err := a.replicaTransport.RoundTrip(request)
 	if err != nil {
 		return nil, err
 	}

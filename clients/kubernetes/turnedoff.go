@@ -32,7 +32,7 @@ const (
 // remainingOffTime returns for how much longer the new pods of a workload are left alone because its team has just turned sizing off, or 0.
 // People restart their pods right after that, or in the same commit, so the first new pod is there before the server has said whether the
 // setting counts. The namespace is nil or empty if it could not be read.
-func (k *Controller) offWait(w *pods.Workload, namespace *corev1.Namespace) time.Duration {
+func (k *Controller) remainingOffTime(w *pods.Workload, namespace *corev1.Namespace) time.Duration {
 	settings, writes := map[string]string{}, w.ManagedFields
 	maps.Copy(settings, w.Labels)
 	kube.TeamSettingsIn(w.Annotations).Or(w.Resource().Team()).AddTo(settings, labelname.OnWorkload)
@@ -118,7 +118,7 @@ func (s *step) readTurnedOff(ctx context.Context) error {
 	}
 	// If this fails, the namespace's setting arrives with the next recommendation. A missing permission has its own warning.
 	namespace, _ := s.actuator.Client.CoreV1().Namespaces().Get(ctx, s.Workload.Namespace, metav1.GetOptions{})
-	remaining := s.controller.offWait(s.Workload, namespace)
+	remaining := s.controller.remainingOffTime(s.Workload, namespace)
 	s.IsJustTurnedOff = remaining > 0
 	if s.IsJustTurnedOff && !s.actuator.DryRun {
 		s.controller.queue.AddAfter(keyOf(s.Workload), remaining) // No event tells when that time is over.

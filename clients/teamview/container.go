@@ -229,7 +229,7 @@ func isNear(a, b string, negligible float64) bool {
 
 // attentionRank ranks a container by how much it needs its team's attention. A Sizing shows the state and the message of the container with
 // the highest rank.
-func (c *container) concern() int {
+func (c *container) attentionRank() int {
 	switch {
 	case c.RescueBlocked:
 		return 3

@@ -127,7 +127,7 @@ func (e *eventWriter) report(ctx context.Context, service string) error {
 	if namespace := r.GetWorkload().GetNamespace(); e.Covers != nil && !e.Covers(namespace) {
 		return fmt.Errorf("the namespace %s is not selected", namespace) // It may be selected at the next attempt.
 	}
-	if e.sizings != nil && e.sizings.mayBeRivals(r) {
+	if e.sizings != nil && e.sizings.mayHaveOtherWriter(r) {
 		// Another installation of Tidemark may be in charge of this workload, with a different policy. This one would then warn of settings
 		// and rescues that in fact work.
 		return errors.New("another installation may have the Sizing of the workload")

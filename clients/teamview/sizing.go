@@ -108,7 +108,7 @@ type status struct {
 
 // newStatus returns the status for some containers, of which the first is the main one. A condition that stays keeps its time.
 func newStatus(containers []*container, before status) status {
-	foremost := slices.MaxFunc(containers, func(a, b *container) int { return cmp.Compare(a.concern(), b.concern()) })
+	foremost := slices.MaxFunc(containers, func(a, b *container) int { return cmp.Compare(a.attentionRank(), b.attentionRank()) })
 	s := status{State: foremost.State, Message: foremost.Message, Mode: containers[0].Mode.CPU, CheckTime: before.CheckTime}
 	if len(containers) > 1 {
 		s.Message = aboutContainer(foremost.Name, s.Message)

@@ -45,18 +45,18 @@ var errWatchIsBehind = errors.New("the watch has yet to show the last write")
 type sizingWriter struct {
 	*Reporter
 
-	client    dynamic.NamespaceableResourceInterface
-	owners    *ownerFinder
-	informers map[string]*watch.Informer // by namespace, or one for metav1.NamespaceAll
-	queue     workqueue.TypedDelayingInterface[cache.ObjectName]
-	backoff   workqueue.TypedRateLimiter[cache.ObjectName]
-	workloads workloads
-	rivals    rivals
-	isSynced  atomic.Bool      // all recommendations have been read from the server
-	warnedOf  cache.ObjectName // the Sizing that the monitor's warning is about
+	client       dynamic.NamespaceableResourceInterface
+	owners       *ownerFinder
+	informers    map[string]*watch.Informer // by namespace, or one for metav1.NamespaceAll
+	queue        workqueue.TypedDelayingInterface[cache.ObjectName]
+	backoff      workqueue.TypedRateLimiter[cache.ObjectName]
+	workloads    workloads
+	otherWriters otherWriters
+	isSynced     atomic.Bool      // all recommendations have been read from the server
+	warnedOf     cache.ObjectName // the Sizing that the monitor's warning is about
 
-	mu     sync.Mutex
-	parked map[string]map[cache.ObjectName]bool // the Sizings that wait for isReady, by namespace
+	mu        sync.Mutex
+	postponed map[string]map[cache.ObjectName]bool // the Sizings that wait for isReady, by namespace
 }
 
 func newSizingWriter(r *Reporter, cluster *rest.Config) (*sizingWriter, error) {
@@ -70,10 +70,10 @@ func newSizingWriter(r *Reporter, cluster *rest.Config) (*sizingWriter, error) {
 	}
 	s := &sizingWriter{
 		Reporter: r, client: client.Resource(sizingResource), owners: owners, informers: map[string]*watch.Informer{},
-		backoff:   workqueue.NewTypedItemExponentialFailureRateLimiter[cache.ObjectName](500*time.Millisecond, 5*time.Minute),
-		workloads: workloads{byKey: map[cache.ObjectName]*workload{}, services: map[string]cache.ObjectName{}},
-		rivals:    rivals{questions: map[rival]question{}},
-		parked:    map[string]map[cache.ObjectName]bool{},
+		backoff:      workqueue.NewTypedItemExponentialFailureRateLimiter[cache.ObjectName](500*time.Millisecond, 5*time.Minute),
+		workloads:    workloads{byKey: map[cache.ObjectName]*workload{}, services: map[string]cache.ObjectName{}},
+		otherWriters: otherWriters{questions: map[otherWriter]question{}},
+		postponed:    map[string]map[cache.ObjectName]bool{},
 	}
 	s.queue = workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[cache.ObjectName]{
 		Queue: workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[cache.ObjectName]{Queue: &urgentFirst{isUrgent: s.isUrgent}}),
@@ -120,7 +120,7 @@ func (s *sizingWriter) follow(event tidemark.Event) {
 
 func (s *sizingWriter) followCluster(before, after *sizing) {
 	if after != nil && (before == nil || before.version != after.version) {
-		s.rivals.recordWrite(after)
+		s.otherWriters.recordWrite(after)
 	}
 	s.queue.AddAfter(cmp.Or(after, before).key, editDelay)
 }
@@ -137,7 +137,7 @@ func (s *sizingWriter) stored(key cache.ObjectName) *sizing {
 
 // mayHaveOtherWriter reports whether another installation writes the Sizing of a workload. It also returns true while the Sizings are still
 // being listed.
-func (s *sizingWriter) mayBeRivals(r *tidemarkv1.Recommendation) bool {
+func (s *sizingWriter) mayHaveOtherWriter(r *tidemarkv1.Recommendation) bool {
 	if informer := s.informerOf(r.GetWorkload().GetNamespace()); !informer.HasSynced() {
 		return informer.Err() == nil // Without the CRD or the right to read it, teams still get their Events.
 	}
@@ -160,29 +160,29 @@ func (s *sizingWriter) isReady(namespace string) bool {
 }
 
 // postpone keeps a Sizing out of the queue until its namespace is ready.
-func (s *sizingWriter) park(key cache.ObjectName) {
+func (s *sizingWriter) postpone(key cache.ObjectName) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.parked[key.Namespace] == nil {
-		s.parked[key.Namespace] = map[cache.ObjectName]bool{}
+	if s.postponed[key.Namespace] == nil {
+		s.postponed[key.Namespace] = map[cache.ObjectName]bool{}
 	}
-	s.parked[key.Namespace][key] = true
+	s.postponed[key.Namespace][key] = true
 	if len(s.workloads.get(key).containers) == 0 && s.stored(key) == nil {
-		delete(s.parked[key.Namespace], key) // Without the CRD, every workload that ever existed would stay here.
+		delete(s.postponed[key.Namespace], key) // Without the CRD, every workload that ever existed would stay here.
 	}
 }
 
-func (s *sizingWriter) requeueParked(context.Context) {
+func (s *sizingWriter) requeuePostponed(context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for namespace, keys := range s.parked {
+	for namespace, keys := range s.postponed {
 		if len(keys) > 0 && !s.isReady(namespace) {
 			continue
 		}
 		for key := range keys {
 			s.queue.Add(key)
 		}
-		delete(s.parked, namespace)
+		delete(s.postponed, namespace)
 	}
 }
 
@@ -194,7 +194,7 @@ func (s *sizingWriter) run(ctx context.Context) {
 	}
 	running.Go(func() {
 		defer s.queue.ShutDown()
-		wait.UntilWithContext(ctx, s.requeueParked, time.Second)
+		wait.UntilWithContext(ctx, s.requeuePostponed, time.Second)
 	})
 	for {
 		key, isShutDown := s.queue.Get()
@@ -202,10 +202,10 @@ func (s *sizingWriter) run(ctx context.Context) {
 			return
 		}
 		if s.isReady(key.Namespace) {
-			s.requeueParked(ctx) // These Sizings have waited longer than any that is queued later.
+			s.requeuePostponed(ctx) // These Sizings have waited longer than any that is queued later.
 			s.recordOutcome(ctx, key, s.reconcile(ctx, key))
 		} else {
-			s.park(key)
+			s.postpone(key)
 		}
 		s.queue.Done(key)
 	}
@@ -219,7 +219,7 @@ func (s *sizingWriter) recordOutcome(ctx context.Context, key cache.ObjectName, 
 	} else {
 		s.queue.AddAfter(key, s.backoff.When(key))
 	}
-	isWarning := err != nil && !isPassing(err) && ctx.Err() == nil
+	isWarning := err != nil && !isTransient(err) && ctx.Err() == nil
 	if isWarning && s.warnedOf == (cache.ObjectName{}) {
 		s.warnedOf = key
 		s.Logger.WarnContext(ctx, "cannot write a Sizing, retrying", "sizing", key.String(), "error", err)
@@ -236,7 +236,7 @@ func (s *sizingWriter) recordOutcome(ctx context.Context, key cache.ObjectName, 
 }
 
 // isTransient reports whether an error only means that the informer or the server has not seen a change in the cluster yet.
-func isPassing(err error) bool {
+func isTransient(err error) bool {
 	switch {
 	case apierrors.IsConflict(err), apierrors.IsAlreadyExists(err), apierrors.IsNotFound(err), errors.Is(err, errWatchIsBehind):
 		return true
@@ -255,7 +255,7 @@ func (s *sizingWriter) reconcile(ctx context.Context, key cache.ObjectName) erro
 	if stored != nil && stored.version == w.overwritten {
 		return errWatchIsBehind // Any write would only meet a conflict.
 	}
-	if mayWrite, err := s.negotiate(ctx, stored); !mayWrite {
+	if mayWrite, err := s.acquire(ctx, stored); !mayWrite {
 		return err
 	}
 	owner, err := s.findOwner(ctx, w, stored)
@@ -282,22 +282,22 @@ func (s *sizingWriter) deleteOwn(ctx context.Context, stored *sizing) error {
 
 // acquire reports whether this installation may write a Sizing. A Sizing of another installation is left alone for as long as that
 // installation runs. If that is not known, acquire asks it (see otherWriters).
-func (s *sizingWriter) negotiate(ctx context.Context, stored *sizing) (mayWrite bool, err error) {
+func (s *sizingWriter) acquire(ctx context.Context, stored *sizing) (mayWrite bool, err error) {
 	if stored == nil || stored.writer == "" || stored.writer == s.Writer {
 		return true, nil
 	}
-	state, validFor := s.rivals.stateOf(stored)
-	if state == rivalGone {
+	state, validFor := s.otherWriters.stateOf(stored)
+	if state == writerGone {
 		return true, nil
 	}
 	s.queue.AddAfter(stored.key, cmp.Or(validFor, answerTime))
 	switch state {
-	case rivalUnknown:
-		return false, s.rivals.ask(stored, func() error {
+	case writerUnknown:
+		return false, s.otherWriters.ask(stored, func() error {
 			_, err := s.patchMetadata(ctx, stored, map[string]any{"annotations": map[string]any{wantedByAnnotation: s.Writer}})
 			return err
 		})
-	case rivalRunning:
+	case writerRunning:
 		return false, fmt.Errorf("the installation %s writes it: give the two different namespaces, or turn Sizings off in one", stored.writer)
 	default:
 		return false, nil

@@ -57,7 +57,7 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"RECOMMENDED-LIMITS", func(r *tidemarkv1.Recommendation) string {
 		return formatLimitChanges(r.GetRecommendedLimits(), r.GetRecommendedLimits())
 	}},
-	{"AGENT-SAYS", agentsObjection},
+	{"AGENT-SAYS", formatAgentRefusal},
 }
 
 // formatState returns the state of a recommendation, or GONE for a service that has left a watch.
@@ -67,7 +67,7 @@ func formatState(r *tidemarkv1.Recommendation) string {
 
 // formatAgentRefusal returns the message with which an agent has refused or deferred the present target, or a part of it. It also returns
 // the agent's message if that says that a replica is missing or cannot get its size. Otherwise it returns a dash.
-func agentsObjection(r *tidemarkv1.Recommendation) string {
+func formatAgentRefusal(r *tidemarkv1.Recommendation) string {
 	report := model.AsReported(r.GetScalingReport())
 	if model.LacksReplicas(r) {
 		return orDash(report.GetMessage())

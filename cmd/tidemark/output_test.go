@@ -124,7 +124,7 @@ func TestCommandsGiveHints(t *testing.T) {
 		require.Equal(t, test.status, status, test.command)
 	}
 
-	fake.Fail(clickhouse.ErrAway)
+	fake.Fail(clickhouse.ErrUnavailable)
 	runUntilPrinted(t, "waiting for the server to evaluate prod/orders", "evaluate", "prod/orders")
 	fake.Fail(nil)
 

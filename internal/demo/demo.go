@@ -216,7 +216,7 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 	if err := d.kill(ctx, services[0]); err != nil || d.Once {
 		return err
 	}
-	d.invite(d.fleet.Services[services[0]].Name)
+	d.printCommandsToTry(d.fleet.Services[services[0]].Name)
 	background.Go(func() { d.keepKilling(ctx, services[1:]) })
 	return d.showStatus(ctx)
 }
@@ -320,7 +320,7 @@ func (d *demo) waitForSweep(ctx context.Context) error {
 }
 
 // printCommandsToTry prints commands and links for the user to try. killed is the service that was OOM-killed.
-func (d *demo) invite(killed string) {
+func (d *demo) printCommandsToTry(killed string) {
 	flag := ""
 	if d.serverAddress != "127.0.0.1:8433" {
 		flag = " --server " + d.serverAddress

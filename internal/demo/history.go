@@ -125,7 +125,7 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 			h.Signals = append(h.Signals, recommender.Signal{Time: h.Now, Kill: true, MemoryBytes: slot.MemoryBytes})
 		case service.Demand(0, h.Now).HotBytes > float64(slot.CacheBytes):
 			p.signals = append(p.signals, sampleOf(service, model.MetricMemoryPressure, h.Now, limit))
-			h.Trouble = append(h.Trouble, recommender.Trouble{Kind: recommender.TroubleThrashing, Time: h.Now, MemoryBytes: limit})
+			h.Incidents = append(h.Incidents, recommender.Incident{Kind: recommender.IncidentThrashing, Time: h.Now, MemoryBytes: limit})
 		case len(h.Usage) <= slotsPerDay || (len(h.Usage)+i)%slotsPerEvaluation != 0:
 			continue
 		}

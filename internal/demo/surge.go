@@ -68,7 +68,7 @@ func (d *demo) surge(ctx context.Context) (*Surge, error) {
 }
 
 // signalCPU writes what a source would when the first replica is throttled at its limit.
-func (d *demo) signalCPU(ctx context.Context, service *fleet.Service, signal recommender.Trouble) error {
+func (d *demo) signalCPU(ctx context.Context, service *fleet.Service, signal recommender.Incident) error {
 	d.say(red, "⚑ %s is throttled at its CPU limit of %s", service.Name, cores(signal.CPUMillis))
 	usage := model.Sample{
 		Service: service.Name, Replica: service.Replicas()[0], Metric: model.MetricCPU, Time: signal.Time, Value: float64(signal.CPUMillis) / 1000,

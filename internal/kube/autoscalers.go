@@ -179,7 +179,7 @@ func (a Autoscaler) cpuIndex(container string) int {
 
 // deletedAutoscalerLifetime is how long an autoscaler still counts after it has been deleted. KEDA deletes the autoscaler while a
 // ScaledObject is paused, and a pause may last a week.
-const goneTerm = 8 * 24 * time.Hour
+const deletedAutoscalerLifetime = 8 * 24 * time.Hour
 
 // AutoscalerLabels returns the labels that describe the autoscalers of a container, given the service's previous labels.
 //
@@ -187,7 +187,7 @@ const goneTerm = 8 * 24 * time.Hour
 // bounds are then left out, because it is unknown whose apply.
 func AutoscalerLabels(autoscalers []Autoscaler, container string, previous map[string]string) map[string]string {
 	if len(autoscalers) == 0 {
-		return goneLabels(previous)
+		return labelsOfDeletedAutoscaler(previous)
 	}
 	first := slices.MinFunc(autoscalers, func(a, b Autoscaler) int { return strings.Compare(a.Name, b.Name) })
 	var by []string
@@ -219,13 +219,13 @@ func PreviousAutoscalerLabels(previous map[string]string) map[string]string {
 
 // labelsOfDeletedAutoscaler returns the labels for a service that has no autoscaler. If it had one whose targets depend on the size, the
 // previous labels stay for deletedAutoscalerLifetime, so that the requests still suit the autoscaler if that comes back.
-func goneLabels(previous map[string]string) map[string]string {
+func labelsOfDeletedAutoscaler(previous map[string]string) map[string]string {
 	if was := labelname.ReadAutoscaler(previous); !was.DependsOnSize() {
 		return nil
 	}
 	until, err := time.Parse(time.DateOnly, previous[labelname.AutoscalerGoneUntil])
 	if err != nil {
-		until = time.Now().Add(goneTerm)
+		until = time.Now().Add(deletedAutoscalerLifetime)
 	}
 	if time.Now().After(until) {
 		return nil

@@ -8,8 +8,8 @@ type CacheFilter struct {
 	hour, bytes int64
 }
 
-// IsNews reports whether a measurement has to be written, and remembers it if so.
-func (f *CacheFilter) IsNews(at time.Time, bytes int64) bool {
+// ShouldWrite reports whether a measurement has to be written, and remembers it if so.
+func (f *CacheFilter) ShouldWrite(at time.Time, bytes int64) bool {
 	hour := at.Unix() / 3600
 	if hour == f.hour && max(bytes-f.bytes, f.bytes-bytes) <= max(f.bytes/20, 1<<20) {
 		return false

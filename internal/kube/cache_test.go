@@ -17,7 +17,7 @@ func TestCacheThatStaysTheSameCostsOneRowAnHour(t *testing.T) {
 		if minute >= 150 {
 			bytes = 0
 		}
-		if filter.IsNews(time.Unix(3600*500_000+60*minute, 0), bytes) {
+		if filter.ShouldWrite(time.Unix(3600*500_000+60*minute, 0), bytes) {
 			rows = append(rows, minute)
 		}
 	}

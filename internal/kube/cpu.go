@@ -91,10 +91,10 @@ func (w *CPUWatch) IgnoreBefore(t time.Time) {
 }
 
 // Add takes the newest load, and returns a signal if one is due.
-func (w *CPUWatch) Add(load CPULoad) (recommender.Trouble, bool) {
+func (w *CPUWatch) Add(load CPULoad) (recommender.Incident, bool) {
 	limit := cores(w.size.LimitMillis)
 	if load.From.Before(w.validFrom) || limit > 0 && load.Cores > maxLimitUsage*limit {
-		return recommender.Trouble{}, false
+		return recommender.Incident{}, false
 	}
 	if load.From.Before(w.latest) {
 		load = w.sinceResize(load)

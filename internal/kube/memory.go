@@ -15,7 +15,7 @@ const (
 	largeNodeShare = 5
 	// nodeFactLifetime is how long a fact about the node of a pod counts for the pod's workload. The fact has to outlast the pod, because
 	// the next pod may get another kind of node, and the one after it the first kind again.
-	placeTerm = 8 * 24 * time.Hour
+	nodeFactLifetime = 8 * 24 * time.Hour
 )
 
 // isGuaranteed reports whether the resources are those that each container of a Guaranteed pod has.
@@ -55,8 +55,8 @@ func mayBeGuaranteed(p Pod) bool {
 func (w *Workload) untilLabel(previous string, holds func(Pod) bool) string {
 	until, _ := time.Parse(time.DateOnly, previous)
 	switch left := time.Until(until); {
-	case left < placeTerm/2 && slices.ContainsFunc(w.Pods, holds):
-		return time.Now().Add(placeTerm).UTC().Format(time.DateOnly)
+	case left < nodeFactLifetime/2 && slices.ContainsFunc(w.Pods, holds):
+		return time.Now().Add(nodeFactLifetime).UTC().Format(time.DateOnly)
 	case left > 0:
 		return previous
 	default:

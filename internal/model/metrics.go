@@ -44,7 +44,7 @@ type Metric struct {
 	Signal bool
 	// Incident is the kind of incident, such as a crash or throttling, that a sample stands for in the recommender. It is nil for the other
 	// metrics.
-	Trouble *recommender.TroubleKind
+	Incident *recommender.IncidentKind
 }
 
 // Metrics are all that Tidemark knows, beside the kinds of signals that `schema apply --signal` adds. Tests compare the views, the
@@ -58,29 +58,29 @@ var Metrics = []Metric{
 	{Name: MetricMemoryQueryPeak},
 	{Name: MetricPageCache},
 	{Name: MetricDiskReads},
-	{Name: MetricSharedUnknown, Trouble: new(recommender.TroubleSharedUnknown)},
-	{Name: MetricThrottlingUnknown, Trouble: new(recommender.TroubleThrottlingUnknown)},
-	{Name: MetricDirectReads, Signal: true, Trouble: new(recommender.TroubleDirectReads)},
+	{Name: MetricSharedUnknown, Incident: new(recommender.IncidentSharedUnknown)},
+	{Name: MetricThrottlingUnknown, Incident: new(recommender.IncidentThrottlingUnknown)},
+	{Name: MetricDirectReads, Signal: true, Incident: new(recommender.IncidentDirectReads)},
 	{Name: MetricMemoryKill, Signal: true},
 	{Name: MetricMemoryRefusal, Signal: true},
 	{Name: MetricMemoryNearLimit, Signal: true},
-	{Name: MetricMemoryEviction, Signal: true, Trouble: new(recommender.TroubleEviction)},
-	{Name: MetricMemoryPressure, Signal: true, Trouble: new(recommender.TroubleThrashing)},
-	{Name: MetricCrash, Signal: true, Trouble: new(recommender.TroubleCrash)},
-	{Name: MetricCPUNearLimit, Signal: true, Trouble: new(recommender.TroubleNearCPULimit)},
-	{Name: MetricCPUThrottled, Signal: true, Trouble: new(recommender.TroubleThrottled)},
-	{Name: MetricCPUSaturated, Signal: true, Trouble: new(recommender.TroubleSaturated)},
-	{Name: MetricCPUStarved, Signal: true, Trouble: new(recommender.TroubleStarved)},
+	{Name: MetricMemoryEviction, Signal: true, Incident: new(recommender.IncidentEviction)},
+	{Name: MetricMemoryPressure, Signal: true, Incident: new(recommender.IncidentThrashing)},
+	{Name: MetricCrash, Signal: true, Incident: new(recommender.IncidentCrash)},
+	{Name: MetricCPUNearLimit, Signal: true, Incident: new(recommender.IncidentNearCPULimit)},
+	{Name: MetricCPUThrottled, Signal: true, Incident: new(recommender.IncidentThrottled)},
+	{Name: MetricCPUSaturated, Signal: true, Incident: new(recommender.IncidentSaturated)},
+	{Name: MetricCPUStarved, Signal: true, Incident: new(recommender.IncidentStarved)},
 }
 
 // IsSurge reports whether the metric is a shortage of CPU, with a value in cores. Load comes to many services at once, so such
 // signals wait behind the others.
-func (m Metric) IsSurge() bool { return m.Trouble != nil && m.Trouble.IsCPU() }
+func (m Metric) IsSurge() bool { return m.Incident != nil && m.Incident.IsCPU() }
 
 // MetricOf returns the name of the metric that reports a kind of incident.
-func MetricOf(kind recommender.TroubleKind) string {
+func MetricOf(kind recommender.IncidentKind) string {
 	for _, metric := range Metrics {
-		if metric.Trouble != nil && *metric.Trouble == kind {
+		if metric.Incident != nil && *metric.Incident == kind {
 			return metric.Name
 		}
 	}

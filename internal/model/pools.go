@@ -76,10 +76,10 @@ func (h *History) Inherit(whole *History) {
 	}
 	h.Signals = inheritWhile(wasAbsent, h.Signals, whole.Signals, func(s recommender.Signal) time.Time { return s.Time })
 	h.NearLimit = inheritWhile(wasAbsent, h.NearLimit, whole.NearLimit, func(s recommender.Signal) time.Time { return s.Time })
-	h.Trouble = inheritWhile(wasAbsent, h.Trouble, whole.Trouble, func(t recommender.Trouble) time.Time { return t.Time })
+	h.Incidents = inheritWhile(wasAbsent, h.Incidents, whole.Incidents, func(t recommender.Incident) time.Time { return t.Time })
 	h.Starts = inheritWhile(wasAbsent, h.Starts, whole.Starts, func(t time.Time) time.Time { return t })
-	h.Offers = inheritWhile(wasAbsent, h.Offers, whole.Offers, func(o recommender.Offer) time.Time { return o.Time })
-	h.OffersKnown = h.OffersKnown || whole.OffersKnown
+	h.TargetLimits = inheritWhile(wasAbsent, h.TargetLimits, whole.TargetLimits, func(o recommender.TargetLimit) time.Time { return o.Time })
+	h.TargetLimitsKnown = h.TargetLimitsKnown || whole.TargetLimitsKnown
 
 	slotStart := func(s recommender.Slot) time.Time { return time.Unix(s.Start, 0) }
 	h.Usage = inheritEarlier(h.Usage, whole.Usage, slotStart)

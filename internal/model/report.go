@@ -95,7 +95,7 @@ func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	var isExempt [3]bool
 	for _, resource := range size.Resources {
 		cause := Adjustment(r, resource).GetCause()
-		isExempt[resource] = reason.IsPlanned(cause) || (resource == size.Memory && cause == reason.Routine)
+		isExempt[resource] = reason.IsOverride(cause) || (resource == size.Memory && cause == reason.Routine)
 	}
 	isExempt[size.CPU] = isExempt[size.CPU] || followsLoad
 	r = Lasting(r)

@@ -71,7 +71,7 @@ func amountOf(resource size.Resource, requests *tidemarkv1.Size, limits *tidemar
 // Add appends a stored target, unless it only keeps temporary CPU. The target that gave the CPU is then still in force.
 func (t *Targets) Add(resource size.Resource, target follow.Target) {
 	if target.Cause != "" || target.Lasting == (follow.Amount{}) {
-		t.ByResource[resource].Offered = append(t.ByResource[resource].Offered, target)
+		t.ByResource[resource].ForAgents = append(t.ByResource[resource].ForAgents, target)
 	}
 }
 
@@ -150,7 +150,7 @@ func setCause(c *recommender.Change, r size.Resource, match follow.Match) {
 var authors = map[recommender.Author]tidemarkv1.Author{
 	recommender.AuthorPerson:   tidemarkv1.Author_AUTHOR_PERSON,
 	recommender.AuthorTidemark: tidemarkv1.Author_AUTHOR_TIDEMARK,
-	recommender.AuthorPlan:     tidemarkv1.Author_AUTHOR_PLAN,
+	recommender.AuthorOverride: tidemarkv1.Author_AUTHOR_PLAN,
 	recommender.AuthorTemplate: tidemarkv1.Author_AUTHOR_TEMPLATE,
 }
 

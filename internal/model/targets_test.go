@@ -68,7 +68,7 @@ func TestChangeOfCPUGetsTheCauseOfItsTarget(t *testing.T) {
 			c.CPUCause, c.LastingCPU = "", recommender.CPU{}
 			reported = append(reported, c)
 		}
-		new(model.Causes).Add(reported, &model.Targets{ByResource: [3]follow.Targets{size.CPU: {Offered: test.targets}}})
+		new(model.Causes).Add(reported, &model.Targets{ByResource: [3]follow.Targets{size.CPU: {ForAgents: test.targets}}})
 		for i := range reported {
 			reported[i].Revision = 0
 		}
@@ -108,7 +108,7 @@ func TestChangeOfMemoryGetsTheCauseOfItsTarget(t *testing.T) {
 				Time: at(s.minute), Size: size.Size{MemoryBytes: s.request << 20}, Limits: size.Limits{Known: true, MemoryBytes: s.limit << 20},
 			})
 		}
-		new(model.Causes).Add(changes, &model.Targets{ByResource: [3]follow.Targets{size.Memory: {Offered: test.targets}}, CompleteAfter: at(-1)})
+		new(model.Causes).Add(changes, &model.Targets{ByResource: [3]follow.Targets{size.Memory: {ForAgents: test.targets}}, CompleteAfter: at(-1)})
 		for i, s := range test.steps {
 			require.Equal(t, s.cause, changes[i+1].MemoryCause, "%s: step %d", name, i)
 			require.True(t, changes[i+1].TargetsKnown, name)
@@ -144,7 +144,7 @@ func TestTargetThatOnlyKeepsTemporaryCPUEndsNoOther(t *testing.T) {
 	for _, target := range []follow.Target{surge, keeps, withdrawal} {
 		targets.Add(size.CPU, target)
 	}
-	require.Equal(t, []follow.Target{surge, withdrawal}, targets.ByResource[size.CPU].Offered)
+	require.Equal(t, []follow.Target{surge, withdrawal}, targets.ByResource[size.CPU].ForAgents)
 }
 
 func TestChangeIsMatchedWithTheSizeThatItReallyLeaves(t *testing.T) {
@@ -160,7 +160,7 @@ func TestChangeIsMatchedWithTheSizeThatItReallyLeaves(t *testing.T) {
 	}
 	const less = "NEEDS_LESS_MEMORY"
 	scaleDown := follow.Target{Time: at(0), Cause: less, Current: follow.Amount{Request: 4 << 30}, Goal: follow.Amount{Request: 2 << 30}}
-	targets := &model.Targets{ByResource: [3]follow.Targets{size.Memory: {Offered: []follow.Target{scaleDown}}}}
+	targets := &model.Targets{ByResource: [3]follow.Targets{size.Memory: {ForAgents: []follow.Target{scaleDown}}}}
 	for name, test := range map[string]struct {
 		changes changes
 		want    []string // for the changes after the first
@@ -189,7 +189,7 @@ func TestChangeIsMatchedWithTheSizeThatItReallyLeaves(t *testing.T) {
 func TestChangeHasTheRevisionOfItsLatestTarget(t *testing.T) {
 	early, late := time.Unix(1e9, 0), time.Unix(1e9+60, 0)
 	offer := func(at time.Time, goal int64) follow.Targets {
-		return follow.Targets{Offered: []follow.Target{{Time: at, Cause: "POLICY_SIZE", Goal: follow.Amount{Request: goal}}}}
+		return follow.Targets{ForAgents: []follow.Target{{Time: at, Cause: "POLICY_SIZE", Goal: follow.Amount{Request: goal}}}}
 	}
 	changes := []recommender.Change{
 		{Time: early, Size: size.Size{CPUMillis: 500, Replicas: 1}}, {Time: late, Size: size.Size{CPUMillis: 900, Replicas: 2}},
@@ -210,7 +210,7 @@ func TestTargetsAreKnownOnlyFromWhenAllAreStored(t *testing.T) {
 }
 
 func TestHistoryNamesOnlyTheResourcesThatHaveChanged(t *testing.T) {
-	changes := model.ResourceChanges(recommender.Change{MemoryCause: "PINNED"}, [3]recommender.Author{size.Memory: recommender.AuthorPlan})
+	changes := model.ResourceChanges(recommender.Change{MemoryCause: "PINNED"}, [3]recommender.Author{size.Memory: recommender.AuthorOverride})
 	require.Len(t, changes, 1)
 	require.Equal(t, "memory", changes[0].GetResource())
 	require.Equal(t, tidemarkv1.Author_AUTHOR_PLAN, changes[0].GetAuthor())

@@ -113,7 +113,7 @@ type recordedSignal struct {
 
 // branch returns a replay that knows what happened before the fork.
 func (f Fork) branch() *branch {
-	b := &branch{replay: replay{question: f.At.Unix(), delay: 1}}
+	b := &branch{replay: replay{nextEvaluation: f.At.Unix(), delay: 1}}
 	h := &b.history
 	h.Usage = slices.Clone(f.Past.Usage[:len(f.Past.Usage)-len(f.Past.Since(f.At))])
 	h.Changes = slices.Clone(f.Past.Changes[:f.changeAt(f.At.Unix())+1])
@@ -138,20 +138,20 @@ func (f Fork) branch() *branch {
 	for _, signal := range f.Past.NearLimit {
 		add(signal, func(s recommender.Signal) { h.NearLimit = append(h.NearLimit, s) })
 	}
-	for _, incident := range f.Past.Trouble {
+	for _, incident := range f.Past.Incidents {
 		if incident.Kind.IsCPU() && !incident.Time.Before(f.At) {
 			b.signals = append(b.signals, recordedSignal{incident.Time, func() bool { return b.repeatCPU(incident) }})
 			continue
 		}
 		signal := recommender.Signal{Time: incident.Time}
-		if incident.Kind != recommender.TroubleThrashing { // Only for thrashing is the incident's MemoryBytes a limit.
-			add(signal, func(recommender.Signal) { h.Trouble = append(h.Trouble, incident) })
+		if incident.Kind != recommender.IncidentThrashing { // Only for thrashing is the incident's MemoryBytes a limit.
+			add(signal, func(recommender.Signal) { h.Incidents = append(h.Incidents, incident) })
 			continue
 		}
 		signal.MemoryBytes = incident.MemoryBytes
 		add(signal, func(s recommender.Signal) {
 			incident.Time, incident.MemoryBytes = s.Time, s.MemoryBytes
-			h.Trouble = append(h.Trouble, incident)
+			h.Incidents = append(h.Incidents, incident)
 		})
 	}
 	slices.SortStableFunc(b.signals, func(a, b recordedSignal) int { return a.time.Compare(b.time) })
@@ -164,7 +164,7 @@ func (b *branch) playSignals(until int64) {
 		signal := b.signals[0]
 		b.advance(signal.time.Unix())
 		if signal.repeat() {
-			b.ask(signal.time.Unix())
+			b.evaluate(signal.time.Unix())
 		}
 	}
 	b.advance(until)
@@ -189,20 +189,20 @@ func (b *branch) repeatMemory(signal recommender.Signal, record func(recommender
 }
 
 // repeatCPU is like repeatMemory, for a shortage of CPU.
-func (b *branch) repeatCPU(signal recommender.Trouble) bool {
+func (b *branch) repeatCPU(signal recommender.Incident) bool {
 	h := &b.history
 	has := cmp.Or(h.Limits.CPUMillis, h.Current.CPUMillis)
 	switch signal.Kind {
-	case recommender.TroubleNearCPULimit: // It names the usage, which no limit has hidden.
+	case recommender.IncidentNearCPULimit: // It names the usage, which no limit has hidden.
 		return b.detect(signal.Time.Unix(), signal.CPUMillis)
-	case recommender.TroubleStarved:
+	case recommender.IncidentStarved:
 		has = h.Current.CPUMillis
 	}
 	if exceeds(has, signal.CPUMillis) {
 		return false
 	}
 	signal.Time, signal.CPUMillis = signal.Time.Truncate(time.Second), has
-	h.Trouble = append(h.Trouble, signal)
+	h.Incidents = append(h.Incidents, signal)
 	return true
 }
 

@@ -74,7 +74,7 @@ func TestForkCountsTheKillsThatWouldHaveHappened(t *testing.T) {
 func TestForkAnswersTheSurgesThatWouldHaveHappened(t *testing.T) {
 	at := time.Date(2026, 5, 3, 0, 0, 0, 0, time.UTC)
 	saturated := func(h *recommender.History) {
-		h.Trouble = []recommender.Trouble{{Kind: recommender.TroubleSaturated, Time: at.Add(time.Hour), CPUMillis: 4000}}
+		h.Incidents = []recommender.Incident{{Kind: recommender.IncidentSaturated, Time: at.Add(time.Hour), CPUMillis: 4000}}
 	}
 	for name, test := range map[string]struct {
 		minimum       size.Size

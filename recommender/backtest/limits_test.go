@@ -77,7 +77,7 @@ func TestCPULimitHidesDemand(t *testing.T) {
 		for _, slot := range seen.Usage {
 			peak, throttled = max(peak, slot.CPUPeakMillis), throttled+int64(slot.ThrottledSeconds)
 		}
-		require.Equal(t, []int64{want.peak, want.throttled, want.signals}, []int64{peak, throttled, int64(len(seen.Trouble))}, "limit %d", limit)
+		require.Equal(t, []int64{want.peak, want.throttled, want.signals}, []int64{peak, throttled, int64(len(seen.Incidents))}, "limit %d", limit)
 	}
 }
 

@@ -25,11 +25,11 @@ import (
 )
 
 const (
-	slotSeconds     = int64(recommender.SlotLength / time.Second)
-	questionSeconds = 600       // from one routine evaluation to the next
-	changeSeconds   = 300       // until a change takes effect
-	signalSeconds   = 30        // from a shortage to temporary CPU: a scrape, the age of its counters, and a resize in place
-	warmupSeconds   = 24 * 3600 // at the beginning, which are not judged
+	slotSeconds       = int64(recommender.SlotLength / time.Second)
+	evaluationSeconds = 600       // from one routine evaluation to the next
+	changeSeconds     = 300       // until a change takes effect
+	signalSeconds     = 30        // from a shortage to temporary CPU: a scrape, the age of its counters, and a resize in place
+	warmupSeconds     = 24 * 3600 // at the beginning, which are not judged
 )
 
 // Sizing returns the size that a service should have. Amounts of 0 stay as they are.
@@ -103,7 +103,7 @@ func Play(service *Service, sizing Sizing) Track {
 func play(service *Service, sizing func(*recommender.History) target) Track {
 	first := service.Samples[0]
 	begin := first.Time - first.Seconds
-	r := replay{sizing: sizing, throttlingKnown: service.Behave == nil || service.Limits.CPUMillis > 0, question: first.Time, delay: changeSeconds}
+	r := replay{sizing: sizing, throttlingKnown: service.Behave == nil || service.Limits.CPUMillis > 0, nextEvaluation: first.Time, delay: changeSeconds}
 	r.history.Pods, r.history.Settings, r.history.HasInPlaceAgent = service.Pods, service.Settings, true
 	labelname.AddFacts(&r.history, service.Labels)
 	r.resize(begin, target{allocation: allocation{service.firstSize(begin + warmupSeconds), service.Limits}})
@@ -113,9 +113,9 @@ func play(service *Service, sizing func(*recommender.History) target) Track {
 		points = append(points, point)
 		killed := r.checkMemory(&point)
 		r.advance(sample.Time)
-		isJustEvaluated := r.question == sample.Time+questionSeconds
+		isJustEvaluated := r.nextEvaluation == sample.Time+evaluationSeconds
 		if killed && !isJustEvaluated {
-			r.ask(sample.Time)
+			r.evaluate(sample.Time)
 		}
 	}
 	return Track{service.Name, points, r.history.Changes}
@@ -158,7 +158,7 @@ type replay struct {
 	history         recommender.History
 	minutes         []float64 // the highest CPU sample of each minute of the newest slot that has one
 	minute          int64     // the last of them, counted from 1970
-	question        int64     // when the next routine evaluation is due
+	nextEvaluation  int64     // when the next routine evaluation is due
 	wanted          target
 
 	// Only one change is under way at a time. The latest target from the meantime waits until that change has taken effect.
@@ -191,15 +191,15 @@ func (r *replay) playSample(service *Service, sample Sample) Point {
 
 // advance lets time pass: changes take effect, and routine evaluations are made.
 func (r *replay) advance(until int64) {
-	for ; r.question <= until; r.question += questionSeconds {
-		r.finishChanges(r.question)
-		r.ask(r.question)
+	for ; r.nextEvaluation <= until; r.nextEvaluation += evaluationSeconds {
+		r.finishChanges(r.nextEvaluation)
+		r.evaluate(r.nextEvaluation)
 	}
 	r.finishChanges(until)
 }
 
 // evaluate asks for the size that the service should have now, and starts the change to it.
-func (r *replay) ask(now int64) {
+func (r *replay) evaluate(now int64) {
 	h := &r.history
 	h.Now = time.Unix(now, 0).UTC()
 	recent := h.Since(h.Now.Add(-recommender.Window))
@@ -355,7 +355,7 @@ func (r *replay) serveCPU(sample Sample, advance func(until int64)) (served serv
 	for from := sample.Time - sample.Seconds; from < sample.Time; from += signalSeconds {
 		advance(from)
 		if r.signalled {
-			r.ask(from)
+			r.evaluate(from)
 		}
 		seconds := min(signalSeconds, sample.Time-from)
 		advance(from + seconds - 1)
@@ -383,7 +383,7 @@ func (r *replay) detect(now, demandMillis int64) bool {
 	}
 	signal, ok := r.detector.Add(sample)
 	if ok {
-		h.Trouble, r.signalled = append(h.Trouble, signal), true
+		h.Incidents, r.signalled = append(h.Incidents, signal), true
 	}
 	return ok
 }

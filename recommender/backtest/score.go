@@ -165,7 +165,7 @@ func descents(points []Point, r size.Resource, from int64) []float64 {
 		if !low || wasLow || now <= from || now < busyUntil {
 			continue
 		}
-		fell, end := follow(points[i:], r)
+		fell, end := followDescent(points[i:], r)
 		if end-now >= descentSeconds {
 			hours = append(hours, (fell-float64(now))/3600)
 		}
@@ -197,7 +197,7 @@ func (p *recentPeak) add(now int64, amount float64) float64 {
 }
 
 // followDescent returns when the size first fell after the first point, or infinity, and when the descent that began there was over.
-func follow(points []Point, r size.Resource) (fell float64, end int64) {
+func followDescent(points []Point, r size.Resource) (fell float64, end int64) {
 	began, had := points[0].Sample.Time, points[0].had(r)
 	fell = math.Inf(1)
 	for i := range points[1:] {

@@ -38,7 +38,7 @@ type Target struct {
 
 // Targets is what was asked of one resource. Both lists are oldest first.
 type Targets struct {
-	Offered []Target // the targets that were sent to agents
+	ForAgents []Target // the targets that were sent to agents
 	// Recommended are the scale-downs that may never have been sent to an agent, as under the mode observe-only. Only a person applies
 	// those.
 	Recommended []Target
@@ -85,7 +85,7 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 	if m.same(step.From, step.To) && !step.ByOwner {
 		return m.last // The size has not really changed. A source has only converted or rounded it differently.
 	}
-	if t := cmp.Or(m.findOffered(step, targets.Offered), m.findByArrival(step, targets.Offered)); t != nil {
+	if t := cmp.Or(m.findAgentTarget(step, targets.ForAgents), m.findByArrival(step, targets.ForAgents)); t != nil {
 		m.followed = t.Time
 		if m.same(step.To, t.Goal) {
 			m.reached = t.Time
@@ -97,10 +97,10 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 		}
 		return match
 	}
-	if m.givesWay(step) {
+	if m.reclaimsTemporaryCPU(step) {
 		return Match{Cause: reason.CPUGivenBack, Lasting: m.lastingPart(&Target{Lasting: m.last.Lasting}, step.To)}
 	}
-	if m.undoesWithdrawn(step, targets.Offered) {
+	if m.undoesWithdrawn(step, targets.ForAgents) {
 		return Match{Cause: reason.Withdrawn}
 	}
 	if t := findRecommended(step, targets.Recommended); t != nil {
@@ -111,7 +111,7 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 
 // findAgentTarget returns the target for agents that a step has followed, or nil. It looks first for an open target that the step reaches,
 // then for one that it approaches, and last for an older target that a person may have applied.
-func (m *Matcher) findOffered(step Step, targets []Target) *Target {
+func (m *Matcher) findAgentTarget(step Step, targets []Target) *Target {
 	open := m.findOpen(step, targets)
 	for _, t := range open {
 		if m.same(step.To, t.Goal) || m.same(step.To, t.Lasting) {
@@ -230,7 +230,7 @@ func findRecommended(step Step, recommended []Target) *Target {
 
 // reclaimsTemporaryCPU reports whether a step takes away some or all of a service's temporary CPU. The agent does that without a target if
 // another pod needs the room on the node. Whatever is left above the lasting CPU is still temporary.
-func (m *Matcher) givesWay(step Step) bool {
+func (m *Matcher) reclaimsTemporaryCPU(step Step) bool {
 	lasting := m.last.Lasting
 	if step.ByOwner || lasting == (Amount{}) {
 		return false

@@ -66,7 +66,7 @@ func check(t *testing.T, scenarios map[string]scenario) {
 				if s.arrived != 0 {
 					next.Arrived = at(s.arrived)
 				}
-				match := matcher.Next(next, follow.Targets{Offered: test.offered, Recommended: test.recommended})
+				match := matcher.Next(next, follow.Targets{ForAgents: test.offered, Recommended: test.recommended})
 				require.Equal(t, s.cause, match.Cause, "minute %d", s.minute)
 				require.Equal(t, both(s.lasting), match.Lasting, "minute %d", s.minute)
 				from = s.to
@@ -244,7 +244,7 @@ func TestEachResourceHasItsOwnTolerance(t *testing.T) {
 		}
 		matcher := follow.Matcher{Resource: test.resource}
 		match := matcher.Next(follow.Step{Time: at(1), From: amountOf(test.from), To: amountOf(test.to), ByOwner: test.byOwner},
-			follow.Targets{Offered: targets{offer(0, "up", amountOf(test.from), amountOf(test.goal))}})
+			follow.Targets{ForAgents: targets{offer(0, "up", amountOf(test.from), amountOf(test.goal))}})
 		require.Equal(t, test.want, match.Cause != "", name)
 	}
 }
@@ -256,7 +256,7 @@ func TestAmountExceedsAnotherByItsRequestOrItsLimit(t *testing.T) {
 }
 
 func TestSkippedStepEndsTemporaryCPU(t *testing.T) {
-	matcher, offered := follow.Matcher{Resource: size.CPU}, follow.Targets{Offered: targets{surge}}
+	matcher, offered := follow.Matcher{Resource: size.CPU}, follow.Targets{ForAgents: targets{surge}}
 	match := matcher.Next(follow.Step{Time: at(1), From: both(2000), To: both(4000)}, offered)
 	require.Equal(t, follow.Match{Cause: "surge", Time: at(0), Goal: both(4000), Lasting: both(2000)}, match)
 	matcher.Skip()

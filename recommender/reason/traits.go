@@ -28,7 +28,7 @@ const (
 	stopsAll      traits = 1 << iota // it forbids every change, including the repair of an earlier resize
 	onlyDelays                       // it only says when or by whom a change may be made
 	objects                          // it holds a change back because the change itself may be wrong or is forbidden
-	planned                          // the change is for an override, which is a pin or a minimum, or reverts one
+	override                         // the change is for an override, which is a pin or a minimum, or reverts one
 	choice                           // its floor is somebody's choice, and not what the service needs
 	outOfMemory                      // the service has run out of memory, or is about to
 	shortage                         // the service suffers, and needs a person while the raise is held back
@@ -71,10 +71,10 @@ func OnlyDelays(code string) bool { return has(code, onlyDelays) }
 
 // IsOverride reports whether a code says that a change is for an override, or for its end. An override is a pin, a minimum for certain
 // hours or a team's minimum. The revert after a rolled-back release counts too.
-func IsPlanned(code string) bool { return has(code, planned) }
+func IsOverride(code string) bool { return has(code, override) }
 
 // IsRevert reports whether a code says that the size from before a pin, a minimum or a rolled-back release comes back.
-func IsWayBack(code string) bool { return code == PlanEnded || code == RolledBack }
+func IsRevert(code string) bool { return code == PlanEnded || code == RolledBack }
 
 // IsChoice reports whether a floor with the code is somebody's choice, and says nothing about what the service needs.
 func IsChoice(code string) bool { return has(code, choice) }

@@ -34,7 +34,7 @@ type storage interface {
 	server.Tables
 	SetUsage(service string, cpuMillis, memoryBytes int64)
 	Kill(service string)
-	Surge(service string, kind recommender.TroubleKind, cpuMillis int64)
+	Surge(service string, kind recommender.IncidentKind, cpuMillis int64)
 	Fail(err error)
 }
 
@@ -97,7 +97,7 @@ func (e *engine) Kill(service string) {
 	require.NoError(e.t, e.SaveSamples(e.t.Context(), []model.Sample{kill}))
 }
 
-func (e *engine) Surge(service string, kind recommender.TroubleKind, cpuMillis int64) {
+func (e *engine) Surge(service string, kind recommender.IncidentKind, cpuMillis int64) {
 	signal := model.Sample{Service: service, Metric: model.MetricOf(kind), Time: time.Now(), Value: float64(cpuMillis) / 1000}
 	require.NoError(e.t, e.SaveSamples(e.t.Context(), []model.Sample{signal}))
 }
@@ -394,11 +394,11 @@ func TestTemporaryCPUIsNeitherAScaleDownNorASaving(t *testing.T) {
 			require.NoError(t, s.SaveSizes(t.Context(), []model.Service{
 				{Name: service, Size: cores(4), Limits: limit(4), Time: hoursAgo(3)}, {Name: service, Size: target, Limits: limit(4), Time: hoursAgo(1)},
 			}))
-			s.Surge(service, recommender.TroubleStarved, 150)
+			s.Surge(service, recommender.IncidentStarved, 150)
 			h := history(t, s, service)
 			require.Equal(t, "CPU_GIVEN_BACK", h.Changes[1].CPUCause)
 			require.Equal(t, cpu, h.Changes[1].LastingCPU)
-			require.EqualValues(t, 150, h.Trouble[0].CPUMillis)
+			require.EqualValues(t, 150, h.Incidents[0].CPUMillis)
 		}
 		require.Equal(t, []string{"a/lower"}, slices.Collect(maps.Keys(must(s.LoweredSince(t.Context(), hoursAgo(3)))(t))))
 		past := must(s.PastRecommendations(t.Context(), nil, hoursAgo(3)))(t)["a/back"][0]

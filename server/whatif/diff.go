@@ -190,7 +190,7 @@ func lastingSize(set *policy.Set, service string, history *model.History) (size.
 		case set.Hold || mode == recommender.ModeOff || mode == recommender.ModeObserveOnly:
 			lasting.Set(r, current)
 		// A change for a pin, or for the end of a minimum, is exempt from the next case.
-		case reason.IsPlanned(decision.Adjustment(r).Cause):
+		case reason.IsOverride(decision.Adjustment(r).Cause):
 		case mode == recommender.ModeUpOnly || hasInvalidSetting:
 			lasting.Set(r, max(current, lasting.Get(r)))
 		}

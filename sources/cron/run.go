@@ -26,11 +26,11 @@ const (
 	reportInterval = 5 * time.Second
 	// maxReportGap is how long a run goes on starting evaluations without a successful report. The server considers a run lost after a
 	// minute without a report, and the last evaluation that was started may take half of that minute.
-	maxSilence = time.Minute - poll.CallTimeout
+	maxReportGap = time.Minute - poll.CallTimeout
 	// A service that failed is tried again after a pause that doubles each time. An outage counts as a failure after the same pauses.
 	firstRetry, lastRetry = 10 * time.Second, 5 * time.Minute
 	// outageRetryPause is the delay before retrying a service during an outage.
-	awayPause = 2 * time.Second
+	outageRetryPause = 2 * time.Second
 	// stopGrace is how long a source may take to report its runs when it is stopped.
 	stopGrace = 500 * time.Millisecond
 )
@@ -198,7 +198,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 		case <-nextDue:
 		case <-reports.C:
 			err := r.sendReport(ctx) // If it fails, the next report has the same information.
-			if err != nil && ctx.Err() == nil && r.isSilent() {
+			if err != nil && ctx.Err() == nil && r.isReportOverdue() {
 				r.countOutage(err)
 			}
 		case <-deadline:
@@ -217,7 +217,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 func (r *run) startDue(ctx context.Context) <-chan time.Time {
 	needed := int(r.report.GetCompletions() - r.report.GetSucceeded())
 	for len(r.waiting) > 0 && r.running < min(needed, int(r.Parallelism)) {
-		if r.isSilent() {
+		if r.isReportOverdue() {
 			return time.After(reportInterval)
 		}
 		next := r.waiting[0]
@@ -236,7 +236,7 @@ func (r *run) startDue(ctx context.Context) <-chan time.Time {
 func (r *run) isAhead() bool { return model.IsAhead(r.report.GetSlotTime().AsTime()) }
 
 // isReportOverdue reports whether the last successful report is so old that another source or another run may soon take over.
-func (r *run) isSilent() bool { return time.Since(r.reported) > maxSilence }
+func (r *run) isReportOverdue() bool { return time.Since(r.reported) > maxReportGap }
 
 func (r *run) evaluate(ctx context.Context, i item) item {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
@@ -257,7 +257,7 @@ func (r *run) record(i item) {
 		}
 	case code == codes.Unavailable, code == codes.Canceled, code == codes.DeadlineExceeded && r.BackoffLimit == nil:
 		r.countOutage(i.err)
-		r.retry(i, awayPause)
+		r.retry(i, outageRetryPause)
 	default:
 		r.countFailure(i.service + ": " + status.Convert(i.err).Message())
 		if r.BackoffLimit == nil {

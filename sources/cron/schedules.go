@@ -303,10 +303,10 @@ func (s *scheduled) next(now time.Time) *tidemarkv1.Run {
 		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_SKIPPED, "the previous run was still active"
 		slots, last = 1, first
 	case slots > 1:
-		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_MISSED, away
+		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_MISSED, unavailableMessage
 		slots, last = slots-1, beforeLast
 	case late:
-		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_MISSED, away
+		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_MISSED, unavailableMessage
 	default:
 		report.State, report.StartTime = tidemarkv1.RunState_RUN_STATE_RUNNING, timestamppb.New(now)
 		if s.ActiveDeadline > 0 {
@@ -325,4 +325,4 @@ func (s *scheduled) nextSlot(after time.Time) *timestamppb.Timestamp {
 	return timestamppb.New(s.Timing.Next(after))
 }
 
-const away = "the source or the server was unavailable"
+const unavailableMessage = "the source or the server was unavailable"

@@ -429,7 +429,7 @@ func TestEverySlotIsAccountedForOnce(t *testing.T) {
 				case "resume":
 					f.write(t, schedule)
 				case "server":
-					f.Fail(fmt.Errorf("%w: gone", clickhouse.ErrAway))
+					f.Fail(fmt.Errorf("%w: gone", clickhouse.ErrUnavailable))
 					wait(2 * time.Duration(pauses[i]) * time.Millisecond) // often longer than a run may be silent
 					f.Fail(nil)
 				}

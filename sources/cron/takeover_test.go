@@ -144,7 +144,7 @@ func TestOnlyADeadSourceLosesItsRunToAnOutage(t *testing.T) {
 	for name, outage := range map[string]func(*testing.T, *fleet){
 		"server": func(t *testing.T, f *fleet) { f.restartServer(t, 5*time.Minute) },
 		"ClickHouse": func(_ *testing.T, f *fleet) {
-			f.Fail(fmt.Errorf("%w: gone", clickhouse.ErrAway))
+			f.Fail(fmt.Errorf("%w: gone", clickhouse.ErrUnavailable))
 			wait(5 * time.Minute)
 			f.Fail(nil)
 		},

@@ -115,7 +115,7 @@ func (s *source) noteNeeds(needs *replicaNeeds, nodes []nodepool.Node) {
 	if !reflect.DeepEqual(s.needs, needs) {
 		s.needs = needs
 		for ref := range s.cluster.autoscalersOf {
-			s.cluster.touch(ref)
+			s.cluster.markChanged(ref)
 		}
 	}
 }

@@ -80,12 +80,12 @@ func (s *source) handle(before, after any) {
 	case endedPod: // A deletion has the pod's last state, which may be the first to show that the pod has ended.
 		c.removePod(string(o))
 	case *controller:
-		c.touch(o.ref)
+		c.markChanged(o.ref)
 		delete(c.controllers, o.ref)
 		c.replicaSetsOf.remove(o.owner.Ref, o.ref)
 		c.jobsOf.remove(o.owner.Ref, o.ref)
 	case *autoscaler:
-		c.touch(o.target)
+		c.markChanged(o.target)
 		delete(c.autoscalers, o.ref)
 		c.autoscalersOf.remove(o.target, o.ref)
 	case *customResource:
@@ -115,11 +115,11 @@ func (s *source) handle(before, after any) {
 		} else if o.owner.Kind != "" {
 			c.replicaSetsOf.add(o.owner.Ref, o.ref)
 		}
-		c.touch(o.ref)
+		c.markChanged(o.ref)
 	case *autoscaler:
 		c.autoscalers[o.ref] = o
 		c.autoscalersOf.add(o.target, o.ref)
-		c.touch(o.target)
+		c.markChanged(o.target)
 	case *customResource:
 		c.setResource(o.ref, o)
 	case *listedConfigMap:
@@ -142,7 +142,7 @@ func (c *cluster) setNode(n *node) {
 	c.kubelets[n.name].node = n
 	if n.evictor != previous.evictor || n.inPool.Allocatable != previous.inPool.Allocatable || !maps.Equal(n.labels, previous.labels) {
 		for r := range c.replicasOn[n.name] {
-			c.touch(r.controller.Ref)
+			c.markChanged(r.controller.Ref)
 		}
 	}
 }
@@ -185,14 +185,14 @@ func (c *cluster) setPod(p *pod) []*signal {
 		c.replicasWith.add(ref, r)
 	}
 	p.link.startWatch()
-	c.touch(p.controller.Ref)
+	c.markChanged(p.controller.Ref)
 	for i, container := range p.containers {
 		if k := c.kubelets[p.node]; k != nil && container.reported.HasMoreCPU(r.containers[i].reported.CPU()) {
-			k.attendToCPU(0) // The container has got more CPU. Find out soon whether that is enough.
+			k.scrapeFastForCPU(0) // The container has got more CPU. Find out soon whether that is enough.
 		}
 	}
 	signals := r.update(p, time.Now())
-	c.attend(r)
+	c.scrapeFastForPod(r)
 	return signals
 }
 
@@ -204,7 +204,7 @@ func (c *cluster) removePod(uid string) {
 		for _, ref := range r.configsOf() {
 			c.replicasWith.remove(ref, r)
 		}
-		c.touch(r.controller.Ref)
+		c.markChanged(r.controller.Ref)
 		if r.job != nil && r.live { // The job has run until now, also if setPod is about to add the pod again.
 			c.endRun(r.job.owner.Ref, time.Now())
 		}
@@ -213,7 +213,7 @@ func (c *cluster) removePod(uid string) {
 
 // markChanged marks the workload of a controller as changed. It also marks the workloads that depend on the controller: the one of which it
 // is a copy for canary releases, and the custom resources that take their pod template from it.
-func (c *cluster) touch(controller kube.Ref) {
+func (c *cluster) markChanged(controller kube.Ref) {
 	if ref, ok := c.workloadOf(controller); ok {
 		c.changed[ref] = time.Now()
 	}

@@ -160,7 +160,7 @@ func (s *source) setConfigMapLocked(listed *listedConfigMap) {
 func (c *cluster) removeConfigMap(ref kube.Ref) {
 	delete(c.configMaps, ref)
 	delete(c.unread, ref)
-	c.touchUsersOf(ref)
+	c.markUsersChanged(ref)
 }
 
 // needConfigMapsLocked queues the ConfigMaps of a pod that have yet to be read.
@@ -252,7 +252,7 @@ func (s *source) readConfigMap(ctx context.Context, ref kube.Ref) error {
 	defer s.mu.Unlock()
 	m.read = read
 	delete(c.unread, ref)
-	c.touchUsersOf(ref)
+	c.markUsersChanged(ref)
 	if len(c.replicasWith[ref]) > 0 { // It may have changed meanwhile, or a new pod may refer to other keys.
 		s.needConfigMapLocked(ref, c.keysInUse(ref))
 	}

@@ -15,7 +15,7 @@ import (
 
 // minWaitRise is the rise in the share of time that a container is throttled or stalled which suggests that a shortage of CPU has begun.
 // The sample in which a shortage begins shows only a part of it, so the node is then scraped more often to get the next sample soon.
-const firstSign = 0.1
+const minWaitRise = 0.1
 
 // cpuState follows the CPU of a container.
 type cpuState struct {
@@ -59,8 +59,8 @@ func (s *source) checkCPULocked(k *kubelet, r *replica, container int, before, n
 		return
 	}
 	waited := max(load.Throttled, load.Stalled)
-	if waited > state.waited+firstSign {
-		k.attendToCPU(attentionForRaises)
+	if waited > state.waited+minWaitRise {
+		k.scrapeFastForCPU(tokensKeptForRaises)
 	}
 	state.waited = waited
 	if shortage, ok := state.watch.Add(load); ok {

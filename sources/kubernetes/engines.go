@@ -56,10 +56,10 @@ func (p *pod) configsOf() (refs []kube.Ref) {
 }
 
 // markUsersChanged marks the workloads as changed whose engines may have their settings in a ConfigMap or a custom resource.
-func (c *cluster) touchUsersOf(ref kube.Ref) {
+func (c *cluster) markUsersChanged(ref kube.Ref) {
 	for r := range c.replicasWith[ref] {
 		r.forgetEngines()
-		c.touch(r.controller.Ref)
+		c.markChanged(r.controller.Ref)
 	}
 }
 

@@ -32,20 +32,20 @@ const (
 	maxScrapeBytes = 64 << 20
 	scrapeTimeout  = 40 * time.Second
 	// fastScrapeInterval is how often a node is scraped while one of its pods has to be watched closely.
-	attentiveInterval = 5 * time.Second
+	fastScrapeInterval = 5 * time.Second
 	// kubeletReportInterval is how often the warnings about kubelets are renewed while no scrape is due. That takes a dozen passes
 	// over all nodes.
 	kubeletReportInterval = 2 * time.Second
 
 	// fastScrapeTime is how long a node is scraped at that interval after the first sign of a shortage of CPU, and after a container has
 	// got more CPU. It covers two samples of cAdvisor.
-	cpuAttention = 40 * time.Second
+	fastScrapeTime = 40 * time.Second
 	// A token bucket limits those periods of fast scrapes. A node gets one token per fastScrapeRefill, and holds up to maxFastScrapeTokens.
 	// Signs of a shortage may not use the last tokensKeptForRaises, which are for containers that have just got more CPU. So however much
 	// the load of its pods varies, a node is scraped only about a quarter more often.
-	attentionRefill    = 5 * time.Minute
-	maxAttention       = 8
-	attentionForRaises = 3
+	fastScrapeRefill    = 5 * time.Minute
+	maxFastScrapeTokens = 8
+	tokensKeptForRaises = 3
 )
 
 // kubelet is the state of the scrapes of a node.
@@ -62,21 +62,21 @@ type kubelet struct {
 	missing   series // the series that the last scrape lacked for any container
 	hasQuotas bool   // the last scrape showed the CPU quota of some container
 
-	attentiveUntil time.Time
-	attention      *rate.Limiter
+	fastScrapesUntil time.Time
+	fastScrapeTokens *rate.Limiter
 }
 
 func newKubelet() *kubelet {
-	return &kubelet{attention: rate.NewLimiter(rate.Every(attentionRefill), maxAttention)}
+	return &kubelet{fastScrapeTokens: rate.NewLimiter(rate.Every(fastScrapeRefill), maxFastScrapeTokens)}
 }
 
 // scrapeFastForCPU has the node scraped more often for fastScrapeTime, unless that would leave fewer than reserve tokens in its bucket.
-func (k *kubelet) attendToCPU(reserve float64) {
-	if time.Until(k.attentiveUntil) >= cpuAttention/2 {
+func (k *kubelet) scrapeFastForCPU(reserve float64) {
+	if time.Until(k.fastScrapesUntil) >= fastScrapeTime/2 {
 		return // It is scraped more often already.
 	}
-	if k.attention.Tokens() >= reserve+1 && k.attention.Allow() {
-		k.attentiveUntil = time.Now().Add(cpuAttention)
+	if k.fastScrapeTokens.Tokens() >= reserve+1 && k.fastScrapeTokens.Allow() {
+		k.fastScrapesUntil = time.Now().Add(fastScrapeTime)
 	}
 }
 
@@ -201,17 +201,17 @@ func (s *source) nextScrape(k *kubelet) time.Time {
 	switch {
 	case k.urgent, k.began.IsZero():
 		return k.began
-	case k.began.Before(k.attentiveUntil): // A slow kubelet is scraped less often, to leave it time for resizes.
-		return k.began.Add(min(s.ScrapeInterval, max(attentiveInterval, 2*k.took)))
+	case k.began.Before(k.fastScrapesUntil): // A slow kubelet is scraped less often, to leave it time for resizes.
+		return k.began.Add(min(s.ScrapeInterval, max(fastScrapeInterval, 2*k.took)))
 	default:
 		return k.phase.Add(k.began.Sub(k.phase).Truncate(s.ScrapeInterval) + s.ScrapeInterval)
 	}
 }
 
 // scrapeFastForPod has a pod's node scraped more often, until the time that the pod asks for.
-func (c *cluster) attend(r *replica) {
-	if k := c.kubelets[r.node]; k != nil && r.attentiveUntil.After(k.attentiveUntil) {
-		k.attentiveUntil = r.attentiveUntil
+func (c *cluster) scrapeFastForPod(r *replica) {
+	if k := c.kubelets[r.node]; k != nil && r.fastScrapesUntil.After(k.fastScrapesUntil) {
+		k.fastScrapesUntil = r.fastScrapesUntil
 	}
 }
 
@@ -270,7 +270,7 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 			r.limits.check(int64(m.memoryLimit), k.began)
 		}
 		if r.forgetStaleLimits() {
-			s.cluster.touch(r.controller.Ref)
+			s.cluster.markChanged(r.controller.Ref)
 		}
 		for i, c := range r.containers {
 			m := result.container(c.running.id)
@@ -283,13 +283,13 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 				signals, before := r.measure(i, *m, s.started)
 				if before != nil {
 					s.checkCPULocked(k, r, i, before, m)
-					s.noteBesideLocked(r, i, m)
+					s.notePrivateMemoryLocked(r, i, m)
 					s.addUsageLocked(r, i, m.time, r.usage(i, s.ScrapeInterval, s.cluster.autoscalersOfWorkload(s.cluster.workloadOfReplica(r))))
 				}
 				s.addSignalsLocked(signals)
 			}
 		}
-		s.cluster.attend(r)
+		s.cluster.scrapeFastForPod(r)
 	}
 }
 

@@ -89,7 +89,7 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 		}
 	}
 	if risk != kube.RiskNone || m.childKill != nil {
-		r.attentiveUntil = time.Now().Add(kube.RaiseHorizon)
+		r.fastScrapesUntil = time.Now().Add(kube.RaiseHorizon)
 	}
 	return signals, &before
 }
@@ -109,7 +109,7 @@ func (r *replica) usage(container int, scrapeInterval time.Duration, autoscalers
 	if m.peak > 0 {
 		usage[model.MetricMemory] = float64(m.peak)
 	}
-	if cache, known := now.pageCache(r.facts, autoscalers, c.Name); known && m.cache.IsNews(now.time, cache) {
+	if cache, known := now.pageCache(r.facts, autoscalers, c.Name); known && m.cache.ShouldWrite(now.time, cache) {
 		usage[model.MetricPageCache] = float64(cache)
 	}
 	m.peak, m.hasSampled = 0, true

@@ -74,7 +74,7 @@ func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) se
 	hasChanged := state.missing != missing || state.isPinned != isPinned
 	if !state.isKnown || hasChanged {
 		state.missing, state.isPinned, state.isKnown = missing, isPinned, true
-		s.cluster.touch(r.controller.Ref)
+		s.cluster.markChanged(r.controller.Ref)
 	}
 	return missing
 }

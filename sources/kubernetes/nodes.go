@@ -75,7 +75,7 @@ type placedPod struct {
 	placed *placement
 }
 
-func (s *source) describeNodes(watched *informer, pins *pins) (nodes []nodepool.Node, notes []string) {
+func (s *source) describeNodes(watched *informer, pins *nodePins) (nodes []nodepool.Node, notes []string) {
 	podsOn, objects := s.describePods(pins), watched.List()
 	selectors, kept := poolSelectors{}, 0
 	for _, object := range objects {
@@ -103,7 +103,7 @@ func (s *source) describeNodes(watched *informer, pins *pins) (nodes []nodepool.
 }
 
 // describePods returns the pods of each node. It takes the lock for one pod at a time, so that no OOM kill waits for it.
-func (s *source) describePods(pins *pins) map[string][]placedPod {
+func (s *source) describePods(pins *nodePins) map[string][]placedPod {
 	informers := s.informersOf(corev1.NamespaceAll)
 	pods := informers[slices.IndexFunc(informers, func(i *informer) bool { return i.resource == "pods" })]
 	podsOn := map[string][]placedPod{}

@@ -53,9 +53,9 @@ func (c *cluster) setResource(ref kube.Ref, resource *customResource) {
 	if after.template.Name != "" {
 		c.templateUsers.add(after.template, ref)
 	}
-	c.touchUsersOf(ref)
+	c.markUsersChanged(ref)
 	if !reflect.DeepEqual(before, after) { // Most changes are of the status.
-		c.touch(ref)
+		c.markChanged(ref)
 		c.changedNamespaces[ref.Namespace] = true
 	}
 }

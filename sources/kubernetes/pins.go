@@ -25,7 +25,7 @@ import (
 
 // nodePins are the PodDisruptionBudgets and volumes that keep pods where they are. They are listed anew for each report of the nodes, so
 // they need no informer.
-type pins struct {
+type nodePins struct {
 	budgets      map[string][]labels.Selector  // those that allow no eviction, by namespace
 	system       []labels.Selector             // all budgets of kube-system
 	local, zonal map[types.NamespacedName]bool // PersistentVolumeClaims whose volume is tied to one node, or to a zone
@@ -33,8 +33,8 @@ type pins struct {
 	notes        []string                      // what could not be read
 }
 
-func (s *source) readPins(ctx context.Context) *pins {
-	p := &pins{budgets: map[string][]labels.Selector{}, local: map[types.NamespacedName]bool{}, zonal: map[types.NamespacedName]bool{}}
+func (s *source) readPins(ctx context.Context) *nodePins {
+	p := &nodePins{budgets: map[string][]labels.Selector{}, local: map[types.NamespacedName]bool{}, zonal: map[types.NamespacedName]bool{}}
 	read := func(client rest.Interface, resource string, add func(runtime.Object)) (isRead bool) {
 		pages := pager.New(watch.RESTClient(client, resource, corev1.NamespaceAll, "").List)
 		pages.PageBufferSize = 0
@@ -65,7 +65,7 @@ func (s *source) readPins(ctx context.Context) *pins {
 	return p
 }
 
-func (p *pins) addBudget(budget *policyv1.PodDisruptionBudget) {
+func (p *nodePins) addBudget(budget *policyv1.PodDisruptionBudget) {
 	selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
 	if err != nil {
 		return
@@ -82,7 +82,7 @@ func (p *pins) addBudget(budget *policyv1.PodDisruptionBudget) {
 	p.budgets[budget.Namespace] = append(p.budgets[budget.Namespace], selector)
 }
 
-func (p *pins) addVolume(volume *corev1.PersistentVolume) {
+func (p *nodePins) addVolume(volume *corev1.PersistentVolume) {
 	if volume.Spec.ClaimRef == nil || volume.Status.Phase == corev1.VolumeReleased {
 		return // A released volume still names its claim, which may have been made anew with another one.
 	}
@@ -108,7 +108,7 @@ func namesNode(term corev1.NodeSelectorTerm) bool {
 }
 
 // pinOf returns what keeps a pod on its node, or "".
-func (p *pins) pinOf(namespace string, placed *placement) nodepool.Pin {
+func (p *nodePins) pinOf(namespace string, placed *placement) nodepool.Pin {
 	switch {
 	case placed.pin != "":
 		return placed.pin
@@ -126,7 +126,7 @@ func (p *pins) pinOf(namespace string, placed *placement) nodepool.Pin {
 }
 
 // stopsClusterAutoscaler reports whether the Cluster Autoscaler keeps a pod's node unless its flags say otherwise.
-func (p *pins) stopsClusterAutoscaler(namespace string, placed *placement) bool {
+func (p *nodePins) stopsClusterAutoscaler(namespace string, placed *placement) bool {
 	if placed.isDaemon || placed.isSafeToEvict {
 		return false
 	}

@@ -24,12 +24,12 @@ const (
 type replica struct {
 	*pod // the latest version
 
-	job            *controller      // nil unless a Job with a controller has made it; it outlives that Job
-	states         []containerState // in the order of the pod's containers, which never changes
-	limits         limitHistory
-	sawEviction    bool
-	onlyBoosted    bool      // its only resize so far, if any, has ended its startup boost (extra CPU for its start)
-	attentiveUntil time.Time // its node is scraped more often until then
+	job              *controller      // nil unless a Job with a controller has made it; it outlives that Job
+	states           []containerState // in the order of the pod's containers, which never changes
+	limits           limitHistory
+	sawEviction      bool
+	onlyBoosted      bool      // its only resize so far, if any, has ended its startup boost (extra CPU for its start)
+	fastScrapesUntil time.Time // its node is scraped more often until then
 }
 
 type containerState struct {
@@ -88,7 +88,7 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	r.limits.record(p, now)
 	hasSameLimit := func(a, b container) bool { return a.memoryLimit == b.memoryLimit }
 	if !slices.EqualFunc(p.containers, previous.containers, hasSameLimit) { // Find out soon whether the resize is applied.
-		r.attentiveUntil = now.Add(2 * slowResize)
+		r.fastScrapesUntil = now.Add(2 * slowResize)
 	}
 	r.postponeResize(previous, now)
 	r.confirmResizes(previous, now)
@@ -249,7 +249,7 @@ func (s *signal) recordShortage() {
 }
 
 // decideLimit chooses the limit of an OOM kill that was uncertain when the kill was seen, with what is known by now.
-func (s *signal) decide() {
+func (s *signal) decideLimit() {
 	s.replica.limits.assume(*s.killed)
 	s.value, _ = s.replica.limits.at(s.container, s.time)
 	if s.value < s.replica.limits.requestedAt(s.container, s.killed.started) {

@@ -83,7 +83,7 @@ func (s *source) send(ctx context.Context) {
 }
 
 func (s *source) loadSizes(ctx context.Context) error {
-	return s.client.ListSizes(ctx, time.Time{}, s.remember)
+	return s.client.ListSizes(ctx, time.Time{}, s.addStoredSizes)
 }
 
 func (s *source) sendSizes(ctx context.Context) error {
@@ -171,7 +171,7 @@ func (s *source) addSignalsLocked(signals []*signal) {
 	for _, signal := range signals {
 		signal.seen = time.Now()
 		signal.recordShortage()
-		s.cluster.touch(signal.replica.controller.Ref) // The kill of a child process changes nothing in its pod.
+		s.cluster.markChanged(signal.replica.controller.Ref) // The kill of a child process changes nothing in its pod.
 		if k := s.cluster.kubelets[signal.replica.node]; k != nil && signal.killed != nil {
 			k.urgent = true
 			wake(s.scrapeWanted)
@@ -249,8 +249,8 @@ func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocati
 			continue
 		}
 		if signal.killed != nil {
-			signal.decide()
-			s.cluster.touch(signal.replica.controller.Ref)
+			signal.decideLimit()
+			s.cluster.markChanged(signal.replica.controller.Ref)
 		}
 		name := known.allocation.GetService()
 		samples[signal] = model.Sample{

@@ -75,7 +75,7 @@ func (s *source) staleSetLocked(name string) *serviceSet {
 
 // addStoredSizes records the sizes that the server has when the source starts. They tell which container of each workload is the main one,
 // and which services were deleted while the source was down.
-func (s *source) remember(stored []*tidemarkv1.Allocation) {
+func (s *source) addStoredSizes(stored []*tidemarkv1.Allocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, a := range stored {

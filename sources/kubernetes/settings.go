@@ -72,7 +72,7 @@ func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 
 // notePrivateMemoryLocked records the private memory that a container was just measured to have, if its engine's setting is for shared
 // memory. The container needs the sum of the two.
-func (s *source) noteBesideLocked(r *replica, container int, m *measurement) {
+func (s *source) notePrivateMemoryLocked(r *replica, container int, m *measurement) {
 	if spec := s.engineLocked(r, container); spec == nil || !spec.IsShared() {
 		return
 	}

@@ -25,7 +25,7 @@ import (
 // agentGrace is how long the agent has to resize a new pod before its size is reported.
 const agentGrace = time.Minute
 
-// withPodsLocked returns a workload with its pods, or with those in one node pool. hasAll is false if a new pod was left out because the
+// withPodsLocked returns a workload with its pods, or with those in one node pool. containsAll is false if a new pod was left out because the
 // agent is about to resize it.
 //
 // Without any pod, the workload gets a made-up one. While a pod is only being replaced, that has the sizes that were last reported. Before

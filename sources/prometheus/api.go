@@ -52,7 +52,7 @@ func NewAPIWithTransport(address *url.URL, transport http.RoundTripper) (promapi
 	if err != nil {
 		return nil, err
 	}
-	return promapi.NewAPI(apiClient{Client: routes, web: &http.Client{Transport: &complete{RoundTripper: guarded}}}), nil
+	return promapi.NewAPI(apiClient{Client: routes, web: &http.Client{Transport: &completeAnswers{RoundTripper: guarded}}}), nil
 }
 
 // memoryForAnswers returns how much memory all answers may take at one time. No fixed amount both protects a small process and holds
@@ -93,12 +93,12 @@ func (c apiClient) Do(ctx context.Context, request *http.Request) (*http.Respons
 // completeAnswers is a transport that adds parameters with which Thanos and VictoriaMetrics return either all data or an error, and never a
 // partial answer. Prometheus ignores those parameters, but some managed services reject them. So if a server has never accepted them and
 // answers 400, the request is repeated without them. If that succeeds, later requests leave them out too.
-type complete struct {
+type completeAnswers struct {
 	http.RoundTripper
 	isTaken, isRejected atomic.Bool
 }
 
-func (c *complete) RoundTrip(request *http.Request) (*http.Response, error) {
+func (c *completeAnswers) RoundTrip(request *http.Request) (*http.Response, error) {
 	if c.isRejected.Load() && !c.isTaken.Load() {
 		return c.RoundTripper.RoundTrip(request)
 	}

@@ -82,7 +82,7 @@ func (r *usageReader) filterPageCache(use map[string]prommodel.Matrix) map[conta
 		id := containerOf(series.Metric)
 		filter := r.caches[id]
 		series.Values = slices.DeleteFunc(series.Values, func(point prommodel.SamplePair) bool {
-			return !filter.IsNews(point.Timestamp.Time(), int64(point.Value))
+			return !filter.ShouldWrite(point.Timestamp.Time(), int64(point.Value))
 		})
 		filters[id] = filter
 	}
@@ -102,7 +102,7 @@ func (r *usageReader) gaps(f *fleet, use map[string]prommodel.Matrix, to time.Ti
 	for answer, metric := range map[string]string{activeMemory: model.MetricSharedUnknown, unknownThrottling: model.MetricThrottlingUnknown} {
 		for _, series := range use[answer] {
 			s := f.byContainer[containerOf(series.Metric)]
-			if s != nil && s.yielded && !due[gap{s.Name, metric}] && to.Sub(r.gapsSent[gap{s.Name, metric}]) >= gapInterval {
+			if s != nil && s.hasOtherSource && !due[gap{s.Name, metric}] && to.Sub(r.gapsSent[gap{s.Name, metric}]) >= gapInterval {
 				due[gap{s.Name, metric}], samples = true, append(samples, model.Sample{Service: s.Name, Metric: metric, Time: to, Value: 1})
 			}
 		}

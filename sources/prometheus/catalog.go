@@ -31,11 +31,11 @@ const (
 // service is a container of a workload.
 type service struct {
 	model.Service
-	workload *workload       // for a node pool, its part of the DaemonSet
-	whole    *service        // for a node pool, the service of the whole DaemonSet; otherwise nil
-	yielded  bool            // another source reports its sizes and kills
-	collides bool            // another workload has its name, so its usage is not read
-	missing  []missingSeries // set by seriesChecker.hold
+	workload       *workload       // for a node pool, its part of the DaemonSet
+	whole          *service        // for a node pool, the service of the whole DaemonSet; otherwise nil
+	hasOtherSource bool            // another source reports its sizes and kills
+	collides       bool            // another workload has its name, so its usage is not read
+	missing        []missingSeries // set by seriesChecker.hold
 
 	// releaseChanges are the changes of the service's releases within the span that is being read. The first is the one in force at the
 	// time that has been queued so far. Most services have none.
@@ -171,7 +171,7 @@ func (c *catalog) endImport() {
 func (c *catalog) sizeBefore(s *service) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s.yielded {
+	if s.hasOtherSource {
 		return c.imported[s.Name]
 	}
 	return c.sizes[s.Name]
@@ -267,7 +267,7 @@ func (c *catalog) assign(f *fleet) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.Copy(c.exported, f.exported)
-	c.recallPodsLocked(f)
+	c.addPodsFromStoredSizesLocked(f)
 	for name, candidates := range byName {
 		if chosen, conflict := c.resolveLocked(f, name, candidates); chosen != nil {
 			c.addServicesLocked(f, name, f.workloads[chosen.Ref], conflict)
@@ -279,7 +279,7 @@ func (c *catalog) assign(f *fleet) {
 // addPodsFromStoredSizesLocked gives each workload without live pods a made-up pod, which has the stored sizes of its services. Prometheus
 // has no series of a pod template, so nothing else tells the size of such a workload. A pod that has ended is used instead if it is newer
 // than a stored size, or if a service is not stored as asleep (without replicas) yet.
-func (c *catalog) recallPodsLocked(f *fleet) {
+func (c *catalog) addPodsFromStoredSizesLocked(f *fleet) {
 	stored := map[*workload][]model.Service{}
 	for _, s := range c.sizes {
 		if c.imported != nil && c.isForeignLocked(s) { // Its present size says nothing about its past.
@@ -303,7 +303,7 @@ func (c *catalog) recallPodsLocked(f *fleet) {
 				CPURequest: s.Size.CPUMillis, MemoryRequest: s.Size.MemoryBytes, CPULimit: s.Limits.CPUMillis, MemoryLimit: s.Limits.MemoryBytes,
 			}})
 		}
-		w.Pods, w.recalled = []kube.Pod{recalled}, &services[0]
+		w.Pods, w.storedService = []kube.Pod{recalled}, &services[0]
 	}
 }
 
@@ -372,14 +372,14 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 	pools := c.poolsLocked(f, w, split)
 	inPool := func(pool string) *kube.Workload { return &pools[pool].Workload }
 	for _, allocation := range w.AllocationsByPool(name, c.previousLocked, split, inPool) {
-		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, yielded: hasOtherSource, collides: conflict != ""}
+		s := &service{Service: model.ServiceFromAPI(allocation), workload: w, hasOtherSource: hasOtherSource, collides: conflict != ""}
 		if part := pools[s.Labels[labelname.NodePool]]; part != nil { // The service of the whole DaemonSet has been added before.
 			s.workload, s.whole = part, f.services[model.WithoutPool(s.Name)]
 		}
 		s.Source, s.Conflict, s.ConflictReporter = c.source, cmp.Or(conflict, s.Conflict), reporter
 		limitsKnown := f.limitsKnown[w.Cluster]
-		if w.recalled != nil {
-			limitsKnown = w.recalled.Limits.Known
+		if w.storedService != nil {
+			limitsKnown = w.storedService.Limits.Known
 		}
 		if !limitsKnown {
 			s.Limits = size.Limits{}

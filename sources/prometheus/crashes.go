@@ -73,7 +73,7 @@ func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.T
 			s, crashed := f.byContainer[at.container], time.Unix(int64(seconds), 0)
 			// If another source reports this service, it may have reported the crash too. The storage drops such a duplicate only if both
 			// have the same time, so a crash without an exact time is left to the other source.
-			if s == nil || s.yielded && kind != datedCrashes {
+			if s == nil || s.hasOtherSource && kind != datedCrashes {
 				continue
 			}
 			crash := model.Sample{Service: s.Name, Replica: at.container.pod.name, Metric: model.MetricCrash, Time: crashed, Value: 1}
@@ -81,7 +81,7 @@ func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.T
 				crash.Value = model.UnknownCause
 			}
 			signals = append(signals, crash)
-			if !s.yielded && r.engines.ranOutOfMemory(s.Name, int32(codes[at])) {
+			if !s.hasOtherSource && r.engines.ranOutOfMemory(s.Name, int32(codes[at])) {
 				crash.Metric, crash.Value = model.MetricMemoryRefusal, r.engines.limitAt(at.container, crashed)
 				signals = append(signals, crash)
 			}

@@ -54,13 +54,13 @@ func TestCachesThrashingAndCrashesAreReported(t *testing.T) {
 	prom := prometheustest.Start(t, cluster, prometheustest.Config{History: time.Hour})
 	s := newSite(t)
 	s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = time.Hour })
-	eventually(t, "thrashing", func() bool { return len(s.history("shop/thrashing").Trouble) > 0 })
-	thrashing := s.history("shop/thrashing").Trouble[0]
+	eventually(t, "thrashing", func() bool { return len(s.history("shop/thrashing").Incidents) > 0 })
+	thrashing := s.history("shop/thrashing").Incidents[0]
 	require.EqualValues(t, (3<<10+64)*mib, thrashing.MemoryBytes)
 	require.InEpsilon(t, 1000, thrashing.ReadsPerCPUSecond, 0.2)
 
 	for service, crashes := range map[string]int{"scanning": 0, "crashing": 2, "undated": 2, "rebooted": 0} {
-		require.Len(t, s.history("shop/"+service).Trouble, crashes, service)
+		require.Len(t, s.history("shop/"+service).Incidents, crashes, service)
 		require.Empty(t, s.history("shop/"+service).Signals, service)
 	}
 	for service, resident := range map[string]int64{"scanning": 64 * mib, "broker": 32 * mib} { // half is shared memory

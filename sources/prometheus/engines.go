@@ -31,7 +31,7 @@ type engineReader struct {
 	*Prometheus
 	read     map[*engines.Engine]time.Time // up to when
 	settings map[string]*runningEngine     // by service
-	limits   map[containerID]sighted
+	limits   map[containerID]observedLimit
 	// saveErr is why settings could not be stored in this poll. Each further try would delay the signals by its retries.
 	saveErr error
 }
@@ -42,7 +42,7 @@ type runningEngine struct {
 }
 
 // observedLimit is the memory limit of a container, and the time since which the source has seen it.
-type sighted struct {
+type observedLimit struct {
 	limit int64
 	since time.Time
 }
@@ -54,12 +54,12 @@ func (p *Prometheus) newEngineReader() *engineReader {
 // poll reads each engine once an interval. The query of a user's description may be wrong, so a failure stops nothing else.
 func (r *engineReader) poll(ctx context.Context) {
 	f, now := r.catalog.getPresent(), time.Now().Truncate(r.Interval)
-	limits := map[containerID]sighted{}
+	limits := map[containerID]observedLimit{}
 	for id, s := range f.byContainer {
 		if r.settings[s.Name] != nil {
 			limits[id] = r.limits[id]
 			if limit := f.memoryLimit(id); limits[id].limit != limit {
-				limits[id] = sighted{limit, now}
+				limits[id] = observedLimit{limit, now}
 			}
 		}
 	}
@@ -100,7 +100,7 @@ func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines
 			counters = append(counters, answers[queryName(engine, i)]...)
 		}
 	}
-	beside, settingsErr := r.readBeside(ctx, f, engine, settings, now) // Refusals count without the settings.
+	beside, settingsErr := r.readMemoryOutsideSetting(ctx, f, engine, settings, now) // Refusals count without the settings.
 	if settingsErr == nil {
 		settingsErr = r.saveSettings(ctx, f, engine, settings, beside, now)
 	}
@@ -121,7 +121,7 @@ func queryName(engine *engines.Engine, i int) string {
 // If the setting is for shared memory, the result is the peak of private memory since the last read. Otherwise it is the difference of two
 // series that are scraped at different times. So it is computed only for the present, and from the lowest memory of the last minutes, or
 // else a heap that has just shrunk would count as memory outside the setting.
-func (r *engineReader) readBeside(ctx context.Context, f *fleet, engine *engines.Engine, settings prommodel.Matrix, now time.Time) (map[string]int64, error) {
+func (r *engineReader) readMemoryOutsideSetting(ctx context.Context, f *fleet, engine *engines.Engine, settings prommodel.Matrix, now time.Time) (map[string]int64, error) {
 	const name, recent = "memory beside settings", 5 * time.Minute
 	if len(settings) == 0 {
 		return nil, nil

@@ -146,7 +146,7 @@ func TestWhatTheUsageLacksIsReportedForTheServicesOfAnotherSource(t *testing.T) 
 	lacking := func(series string) func(*workload) {
 		return func(w *workload) { w.CPULimit, w.Without = 1, []string{series} }
 	}
-	want := map[string][]recommender.TroubleKind{"shared": {recommender.TroubleSharedUnknown}, "throttled": {recommender.TroubleThrottlingUnknown}, "whole": nil}
+	want := map[string][]recommender.IncidentKind{"shared": {recommender.IncidentSharedUnknown}, "throttled": {recommender.IncidentThrottlingUnknown}, "whole": nil}
 	prom := prometheustest.Start(t, prometheustest.NewCluster(database("shared", lacking("container_memory_total_active_file_bytes")),
 		database("throttled", lacking("container_cpu_cfs_throttled_periods_total")), database("whole", lacking(""))), prometheustest.Config{History: time.Hour})
 	bothWays(t, func(t *testing.T, s *site) {
@@ -161,8 +161,8 @@ func TestWhatTheUsageLacksIsReportedForTheServicesOfAnotherSource(t *testing.T) 
 		s.start(prom.URL, func(p *prometheus.Prometheus) { p.Backfill = 30 * time.Minute })
 		s.awaitRounds("shop/whole")
 		for name, kinds := range want {
-			var got []recommender.TroubleKind
-			for _, trouble := range s.history("shop/" + name).Trouble {
+			var got []recommender.IncidentKind
+			for _, trouble := range s.history("shop/" + name).Incidents {
 				got = append(got, trouble.Kind)
 			}
 			assert.Equal(t, kinds, slices.Compact(got), name)

@@ -230,13 +230,13 @@ type fleet struct {
 
 type workload struct {
 	kube.Workload
-	name        string          // of its main service; set by catalog.assign
-	pods        []podID         // also those that have ended
-	oldestPod   time.Time       // when it was created
-	changes     []replicaChange // oldest first; may be empty if the span is short
-	autoscalers []kube.Autoscaler
-	missing     []missingSeries
-	recalled    *model.Service // if its pod is made up from stored sizes, one of those; otherwise nil
+	name          string          // of its main service; set by catalog.assign
+	pods          []podID         // also those that have ended
+	oldestPod     time.Time       // when it was created
+	changes       []replicaChange // oldest first; may be empty if the span is short
+	autoscalers   []kube.Autoscaler
+	missing       []missingSeries
+	storedService *model.Service // if its pod is made up from stored sizes, one of those; otherwise nil
 
 	labeled         bool // it has a series of labels
 	declared        bool // it has its declaringSeries
@@ -541,7 +541,7 @@ func (f *fleet) addPods(w *workload) {
 func (f *fleet) killedContainersOf(id podID) (killed []kube.KilledContainer) {
 	p := f.pods[id]
 	for _, name := range p.killed {
-		if c := p.containers[f.leaderOf(containerID{id, name}).name]; c != nil {
+		if c := p.containers[f.countedContainer(containerID{id, name}).name]; c != nil {
 			killed = append(killed, kube.KilledContainer{Pod: id.name, Container: c.Name, MemoryLimit: c.MemoryLimit})
 		}
 	}
@@ -554,7 +554,7 @@ func (f *fleet) markOwnersLimits(signals []signal) {
 	unchanged := map[containerID]bool{}
 	for _, signal := range signals {
 		if signal.kind != evictions && signal.timeline.hasOneLimit(signal.earliest) {
-			unchanged[f.leaderOf(signal.container)] = true
+			unchanged[f.countedContainer(signal.container)] = true
 		}
 	}
 	for _, w := range f.workloads {
@@ -586,7 +586,7 @@ func (f *fleet) servicesOf(id containerID) []*service {
 
 // countedContainer returns the container for which an OOM kill counts. An init container that was declared with the same memory as a
 // long-running container is raised only together with that one, so its kills count there. Any other container stands for itself.
-func (f *fleet) leaderOf(id containerID) containerID {
+func (f *fleet) countedContainer(id containerID) containerID {
 	p := cmp.Or(f.pods[id.pod], &pod{})
 	for _, init := range p.inits {
 		for _, c := range p.containerList() {

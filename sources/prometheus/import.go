@@ -21,21 +21,21 @@ const (
 )
 
 // isFromKubernetesSource reports whether a stored size is from the Kubernetes source. Only that source knows the UIDs of workloads.
-func isWatched(stored model.Service) bool { return stored.Workload.GetUid() != "" }
+func isFromKubernetesSource(stored model.Service) bool { return stored.Workload.GetUid() != "" }
 
 func (r *stateReader) isImporting() bool { return !r.importUntil.IsZero() }
 
 // beginImportIfNeeded begins an import in two cases: nothing is stored, or only the Kubernetes source has stored sizes, and those do not
 // reach back to begin.
-func (r *stateReader) planImport(ctx context.Context, begin time.Time) error {
+func (r *stateReader) beginImportIfNeeded(ctx context.Context, begin time.Time) error {
 	isEmpty := !r.catalog.anyStored(func(s model.Service) bool { return s.Name != "" })
-	isOnlyWatched := r.catalog.anyStored(isWatched) && !r.catalog.anyStored(r.catalog.isOwn)
+	isOnlyWatched := r.catalog.anyStored(isFromKubernetesSource) && !r.catalog.anyStored(r.catalog.isOwn)
 	if !isEmpty && !isOnlyWatched {
 		return nil
 	}
 	var stored []*service
 	for name, s := range r.catalog.getPresent().services {
-		if isWatched(r.catalog.size(name)) {
+		if isFromKubernetesSource(r.catalog.size(name)) {
 			stored = append(stored, s)
 		}
 	}
@@ -74,7 +74,7 @@ func (r *stateReader) endImport(ctx context.Context) error {
 	r.pendingSizes = own
 	r.pendingPast = slices.DeleteFunc(r.pendingPast, func(row model.Service) bool {
 		stored := r.catalog.size(row.Name) // The Kubernetes source may not report this container, and it must not appear now.
-		return !stored.Exists() || !isWatched(stored) || !model.SameWorkload(stored.Workload, row.Workload)
+		return !stored.Exists() || !isFromKubernetesSource(stored) || !model.SameWorkload(stored.Workload, row.Workload)
 	})
 	r.unannounced = oldestOfEach(slices.Concat(r.pendingPast, r.pendingSizes))
 	r.isAnnounced = r.usageEnd.Load() != nil // The server evaluates a service that gets sizes.

@@ -84,7 +84,7 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[
 			labels[name], labels[model.LabelsMissing] = value, notExported
 		}
 	}
-	if f.isNamesake(w) {
+	if f.isCustomWithBuiltInKind(w) {
 		labels[model.LabelsMissing] = model.LabelsOfCustomResource
 	}
 	return model.UsableLabels(labels)

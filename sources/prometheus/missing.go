@@ -423,7 +423,7 @@ func (c *seriesChecker) warn(f *fleet) {
 		for _, series := range s.missing {
 			// If another source reports a service, the labels, sizes and kills are that source's. Only the series of cAdvisor that hold
 			// nothing are worth a warning then.
-			if s.workload.exists && (!s.yielded || strings.HasPrefix(series.name, "container_") && !series.holdsCPU && !series.holdsMemory) {
+			if s.workload.exists && (!s.hasOtherSource || strings.HasPrefix(series.name, "container_") && !series.holdsCPU && !series.holdsMemory) {
 				affected[series] = append(affected[series], name)
 			}
 		}

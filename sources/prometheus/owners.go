@@ -95,13 +95,13 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 // isCustomWithBuiltInKind reports whether a workload is a custom resource whose kind has the same name as a built-in one, such as
 // OpenKruise's StatefulSet. The owners of pods have no API group in Prometheus. But kube-state-metrics describes only built-in workloads,
 // so a workload that has live pods and no series of its own must be a custom one.
-func (f *fleet) isNamesake(w *workload) bool {
+func (f *fleet) isCustomWithBuiltInKind(w *workload) bool {
 	return w.isUndeclared && slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].live })
 }
 
 // hasOwnSeries reports whether kube-state-metrics can export the labels and annotations of a workload.
 func (f *fleet) hasOwnSeries(w *workload) bool {
-	return declaringSeries[w.Kind] != "" && !f.isNamesake(w)
+	return declaringSeries[w.Kind] != "" && !f.isCustomWithBuiltInKind(w)
 }
 
 // addPod gives a pod to its workload, if it has one. controllers has the owners of ReplicaSets and Jobs.

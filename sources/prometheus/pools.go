@@ -71,7 +71,7 @@ func (p *Prometheus) readNodesOfDaemons(ctx context.Context, f *fleet) error {
 			}
 		}
 	}
-	return p.readLives(ctx, f, ended) // They tell how many pods each pool has had.
+	return p.readLifetimes(ctx, f, ended) // They tell how many pods each pool has had.
 }
 
 // daemonNode is a node whose labels are known.
@@ -82,7 +82,7 @@ type daemonNode struct{ labels map[string]string }
 func (p *Prometheus) readNodeLabels(ctx context.Context, f *fleet) error {
 	var daemonSets []*tidemarkv1.Allocation
 	for name, s := range f.services {
-		if s.workload.Kind == daemonSetKind && name == s.workload.name && !s.yielded && s.whole == nil {
+		if s.workload.Kind == daemonSetKind && name == s.workload.name && !s.hasOtherSource && s.whole == nil {
 			daemonSets = append(daemonSets, model.ServiceToAPI(s.Service))
 		}
 	}

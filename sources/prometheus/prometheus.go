@@ -281,7 +281,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	usage.skipStored()
 	usage.begin = usage.read
 
-	if err := state.planImport(ctx, begin); err != nil {
+	if err := state.beginImportIfNeeded(ctx, begin); err != nil {
 		return err
 	}
 	switch {
@@ -289,7 +289,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 		begin = earlier(begin, newest)
 	case p.catalog.anyStored(p.catalog.isOwn):
 		begin = newest.Add(-recommender.SlotLength)
-	case p.catalog.anyStored(isWatched):
+	case p.catalog.anyStored(isFromKubernetesSource):
 		begin = usage.begin // The Kubernetes source reports the present sizes.
 	default:
 		begin = earlier(begin, newest)

@@ -70,7 +70,7 @@ func (r *stateReader) recall(ctx context.Context, until time.Time) (err error) {
 	starts := map[string][]recommender.Slot{}
 	for s, sizes := range past {
 		sizes = inOrder(sizes)
-		if s.yielded {
+		if s.hasOtherSource {
 			r.pendingPast = append(r.pendingPast, r.queuePast(s, sizes)...)
 		} else {
 			rows = append(rows, r.queuePast(s, sizes)...)

@@ -31,7 +31,7 @@ func (p *pod) release() string { return cmp.Or(p.templateHash, kube.ReleaseOfIma
 // addShortages records the OOM kills among some signals on their pods and workloads, each with its release and its memory limit.
 func (f *fleet) addShortages(signals []signal) {
 	for _, signal := range signals {
-		id := f.leaderOf(signal.container)
+		id := f.countedContainer(signal.container)
 		if p := f.pods[id.pod]; p != nil && p.containers[id.name] != nil && signal.kind != evictions {
 			c, had := p.containers[id.name], signal.timeline.memoryAt(signal.earliest, model.Service{})
 			p.shortages = append(p.shortages, kube.Shortage{Release: p.release(), Container: id.name, MemoryLimit: cmp.Or(had.Limit, c.MemoryLimit, c.MemoryRequest)})
@@ -60,7 +60,7 @@ func (r *stateReader) readReleaseChanges(ctx context.Context, f *fleet) error {
 			}
 		}
 	}
-	if err := r.readLives(ctx, f, pods); err != nil {
+	if err := r.readLifetimes(ctx, f, pods); err != nil {
 		return err
 	}
 	for _, s := range services {
@@ -74,7 +74,7 @@ func (r *stateReader) readReleaseChanges(ctx context.Context, f *fleet) error {
 func (f *fleet) releaseChangesOf(s *service, label string) (changes []releaseChange) {
 	times := []time.Time{f.from}
 	for _, id := range s.workload.pods {
-		start, end := f.lifeOf(f.pods[id])
+		start, end := f.lifetimeOf(f.pods[id])
 		times = append(times, later(start, f.from), later(end, f.from))
 	}
 	slices.SortFunc(times, time.Time.Compare)
@@ -82,7 +82,7 @@ func (f *fleet) releaseChangesOf(s *service, label string) (changes []releaseCha
 		var then kube.Workload
 		for _, id := range s.workload.pods {
 			p := f.pods[id]
-			if start, end := f.lifeOf(p); !at.Before(start) && (at.Before(end) || p.live) {
+			if start, end := f.lifetimeOf(p); !at.Before(start) && (at.Before(end) || p.live) {
 				then.Pods, then.Shortages = append(then.Pods, kube.Pod{Release: p.release(), Created: start}), append(then.Shortages, p.shortages...)
 			}
 		}

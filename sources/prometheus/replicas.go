@@ -108,7 +108,7 @@ func (p *Prometheus) countPods(ctx context.Context, f *fleet) error {
 			}
 		}
 	}
-	if err := p.readLives(ctx, f, pods); err != nil {
+	if err := p.readLifetimes(ctx, f, pods); err != nil {
 		return err
 	}
 	for _, w := range f.workloads {
@@ -172,7 +172,7 @@ func (p *Prometheus) countRunSamples(ctx context.Context, f *fleet) {
 }
 
 // readLifetimes finds out from when to when the pods with some names were alive.
-func (p *Prometheus) readLives(ctx context.Context, f *fleet, pods []string) error {
+func (p *Prometheus) readLifetimes(ctx context.Context, f *fleet, pods []string) error {
 	span := promapi.Range{Start: f.to.Add(-f.window()).Truncate(replicaResolution), End: f.to.Truncate(replicaResolution), Step: replicaResolution}
 	answers, err := p.askAboutPods(ctx, pods, map[string]string{livePods: livePodsQuery(f.scrape)}, span, 0)
 	if err != nil {
@@ -186,7 +186,7 @@ func (p *Prometheus) readLives(ctx context.Context, f *fleet, pods []string) err
 
 // lifetimeOf returns when a pod started and ended. Neither is later than the end of the fleet's span. A pod that no scrape has shown alive
 // is taken to have run for replicaResolution.
-func (f *fleet) lifeOf(p *pod) (start, end time.Time) {
+func (f *fleet) lifetimeOf(p *pod) (start, end time.Time) {
 	start = f.to
 	for _, t := range []time.Time{p.created, p.firstLive} {
 		if !t.IsZero() {
@@ -204,7 +204,7 @@ func (f *fleet) livePodsOf(w *workload) []replicaChange {
 	var events []replicaChange // +1 and -1
 	for _, id := range w.pods {
 		p := f.pods[id]
-		switch start, end := f.lifeOf(p); {
+		switch start, end := f.lifetimeOf(p); {
 		case p.live:
 			events = append(events, replicaChange{start, 1})
 		case start.Before(f.to):

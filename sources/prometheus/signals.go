@@ -23,7 +23,7 @@ const (
 	evictions    = "evictions"
 )
 
-const suspects = "pods that may have an eviction, or an OOM kill without a time"
+const podsWithRareSignals = "pods that may have an eviction, or an OOM kill without a time"
 
 const (
 	// maxKillAge is how late a kill may first appear, such as after an outage of kube-state-metrics.
@@ -61,7 +61,7 @@ func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 		lastInWindow(finalKill), failed, before(failed))
 	usual = map[string]string{
 		datedKills: terminated + " and " + lastInWindow(lastKill) + " == 1",
-		suspects: fmt.Sprintf("count by ($pod) ((%s == 1 unless %s) or %s == 1 or max by ($pod) (%s == 1))",
+		podsWithRareSignals: fmt.Sprintf("count by ($pod) ((%s == 1 unless %s) or %s == 1 or max by ($pod) (%s == 1))",
 			lastInWindow(lastKill), terminated, lastInWindow(finalKill), evicted),
 	}
 	return usual, map[string]string{
@@ -197,7 +197,7 @@ func (r *signalReader) askForCandidates(
 	if err != nil {
 		return nil, err
 	}
-	answers, err := r.askAboutPods(ctx, podNames(found[suspects]), rare, at(to), window)
+	answers, err := r.askAboutPods(ctx, podNames(found[podsWithRareSignals]), rare, at(to), window)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ const (
 	repeatInterval = time.Minute
 	// readsBeforeDeletingAsleep is for how many reads a workload without pods has to be missing before its services are deleted. It has no
 	// usage that would tell its deletion from an outage of one shard of kube-state-metrics.
-	readsUntilSleeperIsGone = 10
+	readsBeforeDeletingAsleep = 10
 )
 
 // stateReader reads sizes, deletions and signals.
@@ -45,7 +45,7 @@ type stateReader struct {
 	// keeps running only warns, because new OOM kills wait until that read is over.
 	mustRecall bool
 
-	seen           map[string]*sighting // by service
+	seen           map[string]*seenService // by service
 	repeated       time.Time
 	unnamed        int // workloads, when last logged
 	pendingSizes   []model.Service
@@ -56,7 +56,7 @@ type stateReader struct {
 }
 
 // seenService is a service as Prometheus last showed it. The source deletes only services that it has seen.
-type sighting struct {
+type seenService struct {
 	model.Service
 	pods         []podID
 	isHistory    bool
@@ -68,7 +68,7 @@ type sighting struct {
 func (r *stateReader) start(present *fleet, begin time.Time) {
 	r.advance(begin)
 	r.signals.begin = begin
-	r.seen = map[string]*sighting{}
+	r.seen = map[string]*seenService{}
 	namespaces := map[string]bool{}
 	for ref := range present.workloads {
 		namespaces[ref.Namespace] = true
@@ -76,7 +76,7 @@ func (r *stateReader) start(present *fleet, begin time.Time) {
 	for _, stored := range r.catalog.missingFrom(present) {
 		// A source in another cluster may have the same URL, and therefore our name.
 		if r.catalog.isOwn(stored) && namespaces[stored.Workload.GetNamespace()] {
-			r.seen[stored.Name] = &sighting{Service: stored}
+			r.seen[stored.Name] = &seenService{Service: stored}
 		}
 	}
 }
@@ -167,7 +167,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 			r.queueSize(f, s, kills[name], resized[name])
 		}
 		if s.workload.exists || r.seen[name] == nil {
-			r.seen[name] = &sighting{Service: s.Service, pods: s.workload.pods, isHistory: f.isHistory}
+			r.seen[name] = &seenService{Service: s.Service, pods: s.workload.pods, isHistory: f.isHistory}
 		}
 	}
 	r.queueDeletions(f)
@@ -196,12 +196,12 @@ type kill struct {
 func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill {
 	kills := map[string][]kill{}
 	for _, signal := range signals {
-		for _, s := range f.servicesOf(f.leaderOf(signal.container)) {
+		for _, s := range f.servicesOf(f.countedContainer(signal.container)) {
 			// If another source reports the service, the new signals are left to it. Old kills are still written, because that source may
 			// not have been running then. The storage drops those that it has already.
 			isOld := signal.kind == datedKills && time.Since(signal.time) >= historyAfter
 			isImported := signal.kind != evictions && signal.time.Before(r.importUntil)
-			if s.yielded && !isOld && !isImported {
+			if s.hasOtherSource && !isOld && !isImported {
 				continue
 			}
 			sample := model.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: model.MetricMemoryKill, Time: signal.time, Value: 1}
@@ -248,7 +248,7 @@ func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
 // queueSize queues the rows for the changes of a service within a fleet's span: of its size, its replicas and its labels. resized is the
 // time of its last resize in place, or zero if that is unknown.
 func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time.Time) {
-	if s.yielded {
+	if s.hasOtherSource {
 		if owners := r.catalog.size(s.Name); !f.isHistory && !r.serverSeesConflict(owners, s) {
 			r.queueConflict(owners, s.Service)
 		}
@@ -343,7 +343,7 @@ func (r *stateReader) queueRowOf(s *service, row model.Service, since time.Time)
 // queueAnyRow is like queueRow. But if another source reports the service, the row is queued as a past size, and does not become the
 // newest.
 func (r *stateReader) queueAnyRow(s *service, row model.Service, since time.Time) {
-	if !s.yielded {
+	if !s.hasOtherSource {
 		r.queueRow(row, since)
 	} else if !row.Equal(r.catalog.sizeBefore(s)) {
 		r.pendingPast = append(r.pendingPast, r.catalog.setImportedSize(row, since))
@@ -352,7 +352,7 @@ func (r *stateReader) queueAnyRow(s *service, row model.Service, since time.Time
 
 // serverSeesConflict reports whether it is enough to send a service's size: the server then finds that another source has the name.
 func (r *stateReader) serverSeesConflict(stored model.Service, s *service) bool {
-	return r.Server != nil && s.yielded && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
+	return r.Server != nil && s.hasOtherSource && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
 }
 
 // queueConflict updates the conflict of a service that another source reports. A conflict means that several workloads have the service's
@@ -403,7 +403,7 @@ func (r *stateReader) queueRenames(f *fleet) {
 
 // isGone reports whether a service that the fleet lacks was really deleted. It may also be missing because kube-state-metrics, or one of
 // its shards, is down.
-func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
+func (r *stateReader) isGone(f *fleet, seen *seenService) bool {
 	id := seen.Workload
 	w := f.find(id)
 	switch {
@@ -415,7 +415,7 @@ func (r *stateReader) isGone(f *fleet, seen *sighting) bool {
 		return false // it waits for pods
 	case !f.clusters[id.GetCluster()]:
 		return false
-	case seen.Asleep && !seen.isHistory && f.to.Sub(seen.missingSince) < readsUntilSleeperIsGone*r.Interval && (w == nil || !w.exists):
+	case seen.Asleep && !seen.isHistory && f.to.Sub(seen.missingSince) < readsBeforeDeletingAsleep*r.Interval && (w == nil || !w.exists):
 		return false
 	case f.measured == nil && f.to.Sub(seen.missingSince) < minLookback: // the query failed
 		return false

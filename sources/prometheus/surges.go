@@ -115,7 +115,7 @@ func (r *surgeReader) follow(f *fleet) {
 	watches := map[containerID]*kube.CPUWatch{}
 	for id, s := range f.byContainer {
 		p := f.pods[id.pod]
-		if s.yielded || s.workload.RunsJobs() || p == nil || !p.live || p.containers[id.name] == nil {
+		if s.hasOtherSource || s.workload.RunsJobs() || p == nil || !p.live || p.containers[id.name] == nil {
 			continue
 		}
 		if slices.Contains(p.boosted, id.name) {

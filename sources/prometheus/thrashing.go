@@ -70,7 +70,7 @@ func (r *usageReader) thrashingSignals(f *fleet, answers, use map[string]prommod
 	for _, series := range answers[ioWait] {
 		id := containerOf(series.Metric)
 		s, detector, previous := f.byContainer[id], r.thrashing[id], r.read
-		if s == nil || s.yielded {
+		if s == nil || s.hasOtherSource {
 			continue
 		}
 		for _, point := range series.Values {

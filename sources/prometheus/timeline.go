@@ -314,7 +314,7 @@ func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amoun
 		if before.time.After(killed) {
 			break
 		}
-		if s.memory.Limit != before.memory.Limit && t.resizeTook(before, s, killed, stored) {
+		if s.memory.Limit != before.memory.Limit && t.resizeTookEffect(before, s, killed, stored) {
 			inForce = s.memory
 		}
 	}
@@ -361,7 +361,7 @@ func (t *timeline) scrapesOfPod(killed time.Time) []*scrape {
 
 // resizeTookEffect reports whether a resize between two scrapes was in force at a kill. One that is made while the container is down may
 // never reach the pod's cgroup (kubernetes/kubernetes#138760).
-func (t *timeline) resizeTook(before, after *scrape, killed time.Time, stored model.Service) bool {
+func (t *timeline) resizeTookEffect(before, after *scrape, killed time.Time, stored model.Service) bool {
 	switch {
 	case t.exceededOldLimit(before, after, killed):
 		return true

@@ -30,7 +30,7 @@ func (r *usageReader) nearLimitSignals(
 	trends = make(map[containerID]kube.MemoryTrend, len(unreclaimable))
 	for id, s := range f.byContainer {
 		pod := f.pods[id.pod]
-		if s.yielded || pod == nil || pod.containers[id.name] == nil {
+		if s.hasOtherSource || pod == nil || pod.containers[id.name] == nil {
 			continue
 		}
 		trend := r.trends[id]

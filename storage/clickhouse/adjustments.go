@@ -58,7 +58,7 @@ func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []strin
 }
 
 // hasNewChanges reports whether the list has changes that still need their causes. The first size and the cached changes need none.
-func (l *changeList) hasNewChanges() bool { return len(l.changes) > l.known+1 }
+func (l *changeList) hasNewChanges() bool { return len(l.changes) > l.lastCached+1 }
 
 // readTargets reads the targets that agents were given from a time on, and adds them to the lists. If the table cannot be read, the
 // recommender guesses the causes of changes.
@@ -76,7 +76,7 @@ func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList
 	sql := fmt.Sprintf(`%s, revision, CAST(indexOf(['cpu', 'memory', 'replicas'], resource), 'UInt8') AS place_of_resource, cause,
 			current_request, current_limit, target_request, target_limit, lasting_target_request, lasting_target_limit
 		FROM %s WHERE service IN names AND written_at >= toDateTime(%d) AND place_of_resource > 0 AND (cause != '' OR lasting_target_request = 0)`,
-		selectPlace(namesOf(lists)), db.table(adjustmentsTable), max(0, from.Unix()))
+		selectPosition(namesOf(lists)), db.table(adjustmentsTable), max(0, from.Unix()))
 	err := db.query(ctx, sql, func(row int) {
 		amount := func(i int) follow.Amount {
 			return follow.Amount{Request: int64(requests[i][row]), Limit: int64(limits[i][row])}
@@ -88,7 +88,7 @@ func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList
 	if err != nil {
 		return db.tolerateRead(h, adjustmentsTable, err)
 	}
-	if _, isFailing := db.failing.Load(adjustmentsTable); isFailing {
+	if _, isFailing := db.failingTables.Load(adjustmentsTable); isFailing {
 		return nil // The latest targets may not have been stored.
 	}
 	complete := db.targetsCompleteAfter(ctx)
@@ -116,7 +116,7 @@ func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
 	complete, err := db.readTargetsComplete(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
-			db.targetsUnknown.Store(&err)
+			db.targetsCompleteFailure.Store(&err)
 		}
 		return time.Time{}
 	}
@@ -126,7 +126,7 @@ func (db *DB) targetsCompleteAfter(ctx context.Context) time.Time {
 
 // targetsWarning returns one warning while targetsCompleteAfter fails, and otherwise nil.
 func (db *DB) targetsWarning() []string {
-	err := db.targetsUnknown.Load()
+	err := db.targetsCompleteFailure.Load()
 	if err == nil || db.targetsComplete.Load() != nil {
 		return nil
 	}
@@ -157,11 +157,11 @@ func (db *DB) readTargetsComplete(ctx context.Context) (time.Time, error) {
 func (l *changeList) addCauses() {
 	byTime := func(a, b follow.Target) int { return a.Time.Compare(b.Time) }
 	for _, targets := range l.targets.ByResource {
-		slices.SortFunc(targets.Offered, byTime)
+		slices.SortFunc(targets.ForAgents, byTime)
 		slices.SortFunc(targets.Recommended, byTime)
 	}
-	last := max(l.known, l.settledCount()-1)
-	l.causes.Add(l.changes[l.known:last+1], &l.targets)
+	last := max(l.lastCached, l.countOld()-1)
+	l.causes.Add(l.changes[l.lastCached:last+1], &l.targets)
 	later := l.causes
 	later.Add(l.changes[last:], &l.targets)
 	l.targets = model.Targets{}

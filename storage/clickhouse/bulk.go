@@ -32,7 +32,7 @@ func (db *DB) query(ctx context.Context, sql string, read func(i int), columns .
 		results[i].Data = column
 	}
 	// The SQL comment tells the embedded engine that an empty result needs no column names, which saves it a second query.
-	return db.do(ctx, ch.Query{Body: sql + " -- rows or nothing", Result: results, OnResult: func(_ context.Context, block proto.Block) error {
+	return db.doBulk(ctx, ch.Query{Body: sql + " -- rows or nothing", Result: results, OnResult: func(_ context.Context, block proto.Block) error {
 		for i := range block.Rows {
 			read(i)
 		}
@@ -45,11 +45,11 @@ func (db *DB) insert(ctx context.Context, table string, rows proto.Input) error 
 	if rows[0].Data.Rows() == 0 {
 		return nil
 	}
-	return db.do(ctx, ch.Query{Body: "INSERT INTO " + db.table(table) + rows.Columns() + " VALUES", Input: rows})
+	return db.doBulk(ctx, ch.Query{Body: "INSERT INTO " + db.table(table) + rows.Columns() + " VALUES", Input: rows})
 }
 
-// do runs a query on a connection of its own.
-func (db *DB) do(ctx context.Context, query ch.Query) error {
+// doBulk runs a query on a connection of its own.
+func (db *DB) doBulk(ctx context.Context, query ch.Query) error {
 	return db.call(ctx, func(ctx context.Context, l *layout) error {
 		c, err := db.acquire(ctx)
 		if err != nil {
@@ -103,10 +103,10 @@ func (c connection) isStale(ctx context.Context) bool {
 	if c.replica.ctx.Err() != nil {
 		return true // Queries go to another server by now.
 	}
-	return time.Since(c.used) > pingAfter && !answers(ctx, c.client)
+	return time.Since(c.used) > pingAfter && !answersPing(ctx, c.client)
 }
 
-func answers(ctx context.Context, client *ch.Client) bool {
+func answersPing(ctx context.Context, client *ch.Client) bool {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	return client.Ping(ctx) == nil

@@ -33,7 +33,7 @@ var (
 // does not answer.
 func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err error) {
 	addProblem := func(format string, values ...any) { problems = append(problems, fmt.Sprintf(format, values...)) }
-	ctx = unsynced(ctx)
+	ctx = withoutCatchUp(ctx)
 	found, err := db.inspect(ctx)
 	if err != nil {
 		return nil, err

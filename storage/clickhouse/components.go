@@ -27,7 +27,7 @@ func (db *DB) SaveComponent(ctx context.Context, c *tidemarkv1.Component) error 
 	if c.GetStopped() { // The component waits for this insert before it exits, so it must not wait for other reports.
 		return db.insertReports(ctx, rows)
 	}
-	return db.components.Write(ctx, gather.Call[[]any]{Items: rows, Weight: 1})
+	return db.componentWriter.Write(ctx, gather.Call[[]any]{Items: rows, Weight: 1})
 }
 
 func (db *DB) insertReports(ctx context.Context, rows [][]any) error {
@@ -47,7 +47,7 @@ func (db *DB) Components(ctx context.Context) ([]*tidemarkv1.Component, error) {
 		return components, err
 	}
 	return db.readComponents(ctx, fmt.Sprintf("WHERE %s ORDER BY name, reported_at > %s, reported_at DESC LIMIT 1 BY name",
-		isRecent, instant(time.Now().Add(model.MaxClockError))))
+		isRecent, timeSQL(time.Now().Add(model.MaxClockError))))
 }
 
 func (db *DB) readComponents(ctx context.Context, clauses string) ([]*tidemarkv1.Component, error) {

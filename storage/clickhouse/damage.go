@@ -13,12 +13,12 @@ type Damage struct {
 	Database, Table string
 	Parts           uint64
 
-	renamed string // SQL that drops the parts with a suffix such as _try1, which DROP DETACHED PARTITION skips
+	dropClauses string // SQL that drops the parts with a suffix such as _try1, which DROP DETACHED PARTITION skips
 }
 
 // LosesSizesOrSignals reports whether the table holds rows that can forbid a scale-down, such as past OOM kills. Without the lost rows, a
 // service might be scaled down wrongly.
-func (d Damage) LosesSizesOrSignals() bool { return findTable(d.Table).is(guarding) }
+func (d Damage) LosesSizesOrSignals() bool { return findTable(d.Table).is(forbidsScaleDown) }
 
 // String returns the cause and the remedy in one line.
 func (d Damage) String() string {
@@ -28,7 +28,7 @@ func (d Damage) String() string {
 	}
 	return fmt.Sprintf("%s has %s, as after a power loss or a disk fault, and may lack rows: restore a backup, or accept that and delete its detached parts with "+
 		"tidemark sql \"ALTER TABLE %s.%s DROP DETACHED PARTITION ALL%s SETTINGS allow_drop_detached = 1\"",
-		d.Table, parts, quoteName(d.Database), quoteName(d.Table), d.renamed)
+		d.Table, parts, quoteName(d.Database), quoteName(d.Table), d.dropClauses)
 }
 
 // Damage lists the tables that have broken parts on the connected server.
@@ -61,7 +61,7 @@ func (db *DB) brokenParts(ctx context.Context, databases []string, isHarmless st
 		quoteTexts(databases), isHarmless)
 	var found []Damage
 	var d Damage
-	err := db.scan(ctx, sql, func() { found = append(found, d) }, &d.Database, &d.Table, &d.Parts, &d.renamed)
+	err := db.scan(ctx, sql, func() { found = append(found, d) }, &d.Database, &d.Table, &d.Parts, &d.dropClauses)
 	return found, err
 }
 

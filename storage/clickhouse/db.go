@@ -51,34 +51,34 @@ type Config struct {
 // Queries go through clickhouse-go (driver.go), apart from bulk reads and writes (bulk.go). All connections lead to the same ClickHouse
 // server (replica.go). No settings are sent for a read-only user, who is not allowed to change any.
 type DB struct {
-	config   Config
-	tls      *tls.Config
-	settings chgo.Settings // from a DSN
-	replica  atomic.Pointer[replica]
-	pool     driver.Conn
-	idle     chan connection     // the unused connections for bulk queries, of maxConnections in all; some are not open
-	killLock *semaphore.Weighted // held from looking up an OOM kill until it is stored
-	reports  *semaphore.Weighted // see maxReportQueries
+	config        Config
+	tls           *tls.Config
+	settings      chgo.Settings // from a DSN
+	replica       atomic.Pointer[replica]
+	pool          driver.Conn
+	idle          chan connection     // the unused connections for bulk queries, of maxConnections in all; some are not open
+	killLock      *semaphore.Weighted // held from looking up an OOM kill until it is stored
+	reportQueries *semaphore.Weighted // see maxReportQueries
 
 	// These combine the inserts of concurrent callers.
-	usage      *gather.Writer[[]model.Sample]
-	components *gather.Writer[[]any]
+	usageWriter     *gather.Writer[[]model.Sample]
+	componentWriter *gather.Writer[[]any]
 
-	states sharedStates               // see Poll
-	ahead  atomic.Pointer[usageAhead] // see ReadAhead
-	owed   owedRows                   // see RescuesFirst
+	states   sharedStates                  // see Poll
+	prefetch atomic.Pointer[usagePrefetch] // see Prefetch
+	deferred deferredRows                  // see RescuesFirst
 
 	// These cache a condensed form of the old sizes and signals of each service; see condensed.go.
-	settledSizes   settledCache[settledSizes]
-	settledSignals settledCache[settledSignals]
+	condensedSizes   condensedCache[condensedSizes]
+	condensedSignals condensedCache[condensedSignals]
 
-	targetsComplete atomic.Pointer[time.Time] // see targetsCompleteAfter
-	targetsUnknown  atomic.Pointer[error]     // why targetsCompleteAfter has last failed
+	targetsComplete        atomic.Pointer[time.Time] // see targetsCompleteAfter
+	targetsCompleteFailure atomic.Pointer[error]     // why targetsCompleteAfter has last failed
 
-	unsuperseded atomic.Pointer[error] // why supersedeFuture has failed in the latest poll, if it has
+	supersedeFailure atomic.Pointer[error] // why supersedeFuture has failed in the latest poll, if it has
 
-	failing  sync.Map // optional tables that are missing or forbidden, by name; see tolerate
-	suspects sync.Map // optional tables for which a read of histories has failed, by name; see tolerateRead
+	failingTables sync.Map // optional tables that are missing or forbidden, by name; see tolerate
+	failedReads   sync.Map // optional tables for which a read of histories has failed, by name; see tolerateRead
 
 	onLag           atomic.Pointer[func()]
 	skippedReplicas atomic.Int64    // see leaveIfBroken
@@ -88,9 +88,9 @@ type DB struct {
 
 // Open prepares connections. It makes none, so ClickHouse may start later.
 func Open(config Config) (*DB, error) {
-	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1), reports: semaphore.NewWeighted(maxReports)}
-	db.usage, db.components = newSharedWriter(db.insertUsage), newSharedWriter(db.insertReports)
-	db.states.lock, db.owed.rescues = semaphore.NewWeighted(1), map[string]model.Change{}
+	db := &DB{config: config, idle: make(chan connection, maxConnections), killLock: semaphore.NewWeighted(1), reportQueries: semaphore.NewWeighted(maxReportQueries)}
+	db.usageWriter, db.componentWriter = newSharedWriter(db.insertUsage), newSharedWriter(db.insertReports)
+	db.states.lock, db.deferred.rescues = semaphore.NewWeighted(1), map[string]model.Change{}
 	if err := db.readDSN(); err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 	began := time.Now()
 	for range 3 {
 		var l *layout
-		l, err = db.prepare(ctx)
+		l, err = db.loadLayout(ctx)
 		if used = db.replica.Load(); err == nil {
 			err = query(ctx, db.forContext(ctx, l))
 		}
@@ -191,7 +191,7 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 	if err != nil && isOver {
 		err = cmp.Or(ctx.Err(), context.DeadlineExceeded) // The connection may time out before the context does.
 	}
-	if used != nil && db.isUnfit(err, time.Since(began)) {
+	if used != nil && db.isBrokenServer(err, time.Since(began)) {
 		used.leave()
 	}
 	if used != nil && isStaleShard(err) {

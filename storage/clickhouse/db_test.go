@@ -133,7 +133,7 @@ func TestOutagesPass(t *testing.T) {
 
 	address := router.stop()
 	err = ask()
-	require.ErrorIs(t, err, clickhouse.ErrAway)
+	require.ErrorIs(t, err, clickhouse.ErrUnavailable)
 	require.ErrorContains(t, err, "connection refused")
 	require.True(t, clickhouse.IsOutage(err))
 	router.start(t, address)

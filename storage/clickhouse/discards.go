@@ -32,7 +32,7 @@ type Discard struct {
 	Start, End time.Time
 	Extent     Extent
 
-	made time.Time
+	discardedAt time.Time
 }
 
 // Discardable counts the input that a discard would cover, and returns the selected services that have such input. Input that has been
@@ -134,7 +134,7 @@ func (db *DB) readDiscards(ctx context.Context, h *histories, services []string)
 			d.Extent = AllInput
 		}
 		h.discards[service] = append(h.discards[service], d)
-	}, &service, &d.Start, &d.End, &withUsage, &d.made)
+	}, &service, &d.Start, &d.End, &withUsage, &d.discardedAt)
 	return db.tolerateRead(h, "signal_discard_details", err)
 }
 
@@ -157,7 +157,7 @@ func (all discards) condition(extent Extent, covers string) string {
 		var periods []string
 		for _, d := range discards {
 			if d.Extent >= extent {
-				periods = append(periods, fmt.Sprintf("(%d, %d, %d)", d.Start.UnixMilli(), d.End.UnixMilli(), max(0, d.made.UnixMilli())))
+				periods = append(periods, fmt.Sprintf("(%d, %d, %d)", d.Start.UnixMilli(), d.End.UnixMilli(), max(0, d.discardedAt.UnixMilli())))
 			}
 		}
 		if list := strings.Join(periods, ", "); list != "" {

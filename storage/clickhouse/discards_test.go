@@ -62,7 +62,7 @@ func (w *twins) draw(random *rand.Rand, name string, now time.Time, discards []c
 	}
 	for _, metric := range model.Metrics {
 		extent, unit := clickhouse.AllInput, recommender.SlotLength
-		if metric.Signal || metric.Trouble != nil || metric.Name == model.MetricDiskReads {
+		if metric.Signal || metric.Incident != nil || metric.Name == model.MetricDiskReads {
 			extent, unit = clickhouse.OnlySignals, 0
 		} else if metric.Name == model.MetricPageCache {
 			extent, unit = clickhouse.AllButUsage, time.Hour

@@ -153,9 +153,9 @@ func checkHosts(rows driver.Rows) error {
 		case *status == int64(proto.ErrCannotAssignAlter):
 			return fmt.Errorf("the server %s failed: %w", host, errAlterPending)
 		case *status == int64(proto.ErrUnfinished):
-			return fmt.Errorf("the server %s failed: %w: %s", host, errUnfinished, plain(message.String))
+			return fmt.Errorf("the server %s failed: %w: %s", host, errUnfinished, cleanMessage(message.String))
 		case *status != 0:
-			return fmt.Errorf("the server %s failed: %s", host, plain(message.String))
+			return fmt.Errorf("the server %s failed: %s", host, cleanMessage(message.String))
 		}
 	}
 	return rows.Err()

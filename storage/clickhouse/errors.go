@@ -22,8 +22,8 @@ import (
 
 var (
 	// ErrUnavailable says that ClickHouse cannot be reached, or cannot run the query at the moment.
-	ErrAway = errors.New("ClickHouse is unavailable")
-	// ErrSlow is the ErrAway for a query that has reached a time limit. A smaller one may succeed.
+	ErrUnavailable = errors.New("ClickHouse is unavailable")
+	// ErrSlow is the ErrUnavailable for a query that has reached a time limit. A smaller one may succeed.
 	ErrSlow error = slowError{}
 	// ErrTooLarge says that histories take too much memory together; see Bounded.
 	ErrTooLarge = errors.New("the histories are too large for one batch")
@@ -39,7 +39,7 @@ var (
 type slowError struct{}
 
 func (slowError) Error() string { return "ClickHouse is too slow" }
-func (slowError) Unwrap() error { return ErrAway }
+func (slowError) Unwrap() error { return ErrUnavailable }
 
 // transientCodes are the errors that go away by themselves, without a change to the query or its rows.
 var transientCodes = []proto.Error{
@@ -80,13 +80,13 @@ func (e loginError) Unwrap() error { return e.error }
 
 // IsOutage reports whether ClickHouse is unavailable or not set up. No service is the cause, and the same call may succeed later.
 func IsOutage(err error) bool {
-	return errors.Is(err, ErrAway) || errors.Is(err, ErrSetup)
+	return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrSetup)
 }
 
 // KindOf returns which of ErrUnavailable, ErrSetup and ErrQuery an error is, or nil. A tenant may be shown only this kind, because
 // ClickHouse's messages may quote the rows of other tenants' services.
 func KindOf(err error) error {
-	for _, kind := range []error{ErrAway, ErrSetup, ErrQuery} {
+	for _, kind := range []error{ErrUnavailable, ErrSetup, ErrQuery} {
 		if errors.Is(err, kind) {
 			return kind
 		}
@@ -121,25 +121,25 @@ func (db *DB) explain(err error) error {
 		return err
 	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF),
 		errors.Is(err, chgo.ErrAcquireConnTimeout), errors.Is(err, chgo.ErrConnectionClosed):
-		return fmt.Errorf("%w: %w", ErrAway, err)
+		return fmt.Errorf("%w: %w", ErrUnavailable, err)
 	case !ok: // ClickHouse has answered without an error, but the answer is not as expected.
 		return fmt.Errorf("%w: %w: `tidemark schema check` may say more", ErrSetup, err)
 	}
-	message := plain(exception.Message)
+	message := cleanMessage(exception.Message)
 	if exception.Code == proto.ErrNotEnoughSpace || diskFull.MatchString(message) {
-		return fmt.Errorf("%w: its disk is full: %s", ErrAway, message)
+		return fmt.Errorf("%w: its disk is full: %s", ErrUnavailable, message)
 	}
 	if shardLost.MatchString(exception.Message) {
-		return fmt.Errorf("%w: %s", ErrAway, message)
+		return fmt.Errorf("%w: %s", ErrUnavailable, message)
 	}
 	switch exception.Code {
 	case proto.ErrAttemptToReadAfterEOF, proto.ErrCannotReadAllData, proto.ErrChecksumDoesntMatch, proto.ErrCorruptedData,
 		proto.ErrCannotDecompress:
 		return fmt.Errorf("%w: damaged data: %s", ErrQuery, message)
 	case proto.ErrCannotAssignAlter:
-		return fmt.Errorf("%w: %w: %s", ErrAway, errAlterPending, message)
+		return fmt.Errorf("%w: %w: %s", ErrUnavailable, errAlterPending, message)
 	case proto.ErrUnfinished:
-		return fmt.Errorf("%w: %w: %s", ErrAway, errUnfinished, message)
+		return fmt.Errorf("%w: %w: %s", ErrUnavailable, errUnfinished, message)
 	case proto.ErrTimeoutExceeded, proto.ErrTooSlow:
 		return fmt.Errorf("%w: %s", ErrSlow, message)
 	case proto.ErrUnknownTable, proto.ErrUnknownDatabase:
@@ -147,18 +147,18 @@ func (db *DB) explain(err error) error {
 	case proto.ErrUnknownIdentifier, proto.ErrNoSuchColumnInTable:
 		return fmt.Errorf("%w: %s: `tidemark schema check` says what differs", ErrSetup, message)
 	case proto.ErrAccessDenied:
-		return fmt.Errorf("%w: %s: run %s", errForbidden, message, db.grant(message))
+		return fmt.Errorf("%w: %s: run %s", errForbidden, message, db.grantStatement(message))
 	case proto.ErrReadonly:
 		return fmt.Errorf("%w: the user %s may only read: %s", ErrSetup, db.config.User, message)
 	case proto.ErrUnknownUser, proto.ErrWrongPassword, proto.ErrRequiredPassword, proto.ErrAuthenticationFailed:
 		return fmt.Errorf("%w: %s: see --clickhouse-user and --clickhouse-password-file", ErrSetup, message)
 	}
 	if exception.Code == proto.ErrMemoryLimitExceeded && !queryTooLarge.MatchString(message) {
-		return fmt.Errorf("%w: %w", ErrAway, memoryError(message))
+		return fmt.Errorf("%w: %w", ErrUnavailable, memoryError(message))
 	}
 	isTransient := slices.Contains(transientCodes, exception.Code) && !queryTooLarge.MatchString(message)
 	if isTransient || errors.As(err, new(loginError)) {
-		return fmt.Errorf("%w: %s", ErrAway, message)
+		return fmt.Errorf("%w: %s", ErrUnavailable, message)
 	}
 	return fmt.Errorf("%w with code %d: %s", ErrQuery, int(exception.Code), message)
 }
@@ -178,12 +178,12 @@ func hasCode(err error, codes ...proto.Error) bool {
 }
 
 // messageNoise matches what ClickHouse adds before and after the actual message, such as the error code or the whole query.
-var noise = regexp.MustCompile(`(?is)^(code: \d+\. )?DB::Exception: |[:.,]? (while processing query|in scope|stack trace) .*`)
+var messageNoise = regexp.MustCompile(`(?is)^(code: \d+\. )?DB::Exception: |[:.,]? (while processing query|in scope|stack trace) .*`)
 
 // cleanMessage returns the part of a ClickHouse message that is useful to people. The message may quote rows, so it is also made valid text
 // of a length that the API allows.
-func plain(message string) string {
-	return model.ValidText(strings.TrimSuffix(noise.ReplaceAllString(message, ""), "."), model.MaxProblemLength)
+func cleanMessage(message string) string {
+	return model.ValidText(strings.TrimSuffix(messageNoise.ReplaceAllString(message, ""), "."), model.MaxProblemLength)
 }
 
 // systemTable finds the table of ClickHouse's own that a message is about.
@@ -193,7 +193,7 @@ var systemTable = regexp.MustCompile(` ON (system\.\w+)`)
 var missingRight = regexp.MustCompile(`grant ([A-Z ]+?)(?:\(| ON )`)
 
 // grantStatement returns the GRANT statement for the right that a message says is missing.
-func (db *DB) grant(message string) string {
+func (db *DB) grantStatement(message string) string {
 	right, object := "SELECT", quoteName(db.config.Database)+".*"
 	if found := missingRight.FindStringSubmatch(message); found != nil {
 		right = found[1]

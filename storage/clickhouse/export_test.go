@@ -77,7 +77,7 @@ func (s Schema) Migration(version int) []string { return s.migration(version) }
 
 // InsertUsageWith replaces the insert of usage, so that a test can run without a network in synctest.
 func (db *DB) InsertUsageWith(insert func(context.Context, []model.Sample) error) {
-	db.usage.Store = func(ctx context.Context, calls [][]model.Sample) error { return insert(ctx, slices.Concat(calls...)) }
+	db.usageWriter.Store = func(ctx context.Context, calls [][]model.Sample) error { return insert(ctx, slices.Concat(calls...)) }
 }
 
 // RootCAs returns what the next connection trusts.
@@ -99,7 +99,7 @@ func (t Table) ExpiresBy() string { return t.expiresBy }
 
 // ShareSettled copies the settled sizes that another connection has read.
 func (db *DB) ShareSettled(other *DB) {
-	db.settledSizes.entries = maps.Clone(other.settledSizes.entries)
+	db.condensedSizes.entries = maps.Clone(other.condensedSizes.entries)
 }
 
 // Unshared has a poll ask ClickHouse each time.

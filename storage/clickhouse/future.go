@@ -66,6 +66,6 @@ func (db *DB) readFutureSettings(ctx context.Context, settings []model.Setting, 
 	sql := fmt.Sprintf(`SELECT service, from_engine, row.1, row.2, present FROM (
 			SELECT service, from_engine, groupArrayIf((since, reported_at), greatest(since, reported_at) > %[3]s) AS rows, maxIf(since, since <= %[3]s) AS present
 			FROM %[1]s WHERE %[2]s GROUP BY service, from_engine)
-		ARRAY JOIN rows AS row`, db.table("service_settings"), oneOf(services), instant(now.Add(time.Second)))
+		ARRAY JOIN rows AS row`, db.table("service_settings"), oneOf(services), timeSQL(now.Add(time.Second)))
 	return found, db.scan(ctx, sql, func() { found[service] = append(found[service], row) }, &service, &row.fromEngine, &row.since, &row.reported, &row.present)
 }

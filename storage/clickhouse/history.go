@@ -28,7 +28,7 @@ const (
 
 // hasCPULimit reports whether the service is known to have a CPU limit, or whether throttling or a shortage of CPU suggests one.
 func hasCPULimit(h *model.History) bool {
-	if hasCPUTrouble(h) {
+	if hasCPUIncident(h) {
 		return true
 	}
 	if h.Limits.Known {
@@ -51,7 +51,7 @@ type readFunc func(ctx context.Context, h *histories, services []string) error
 
 // readInBatches splits the services into batches whose names fit into a query, calls read for each, and returns the histories.
 func (db *DB) readInBatches(ctx context.Context, services []string, now time.Time, read readFunc) (map[string]*model.History, error) {
-	if err := db.saveOwedRows(ctx, services); err != nil {
+	if err := db.saveDeferredRows(ctx, services); err != nil {
 		return nil, err
 	}
 	h := histories{now: now, found: make(map[string]*model.History, len(services)), isBounded: ctx.Value(boundedKey{}) != nil && len(services) > 1}
@@ -80,7 +80,7 @@ func Bounded(ctx context.Context) context.Context { return context.WithValue(ctx
 // readHistories reads one batch in two rounds of concurrent queries. The first reads usage, sizes, signals and settings. The second adds
 // details to the usage, and reads what only some services need, depending on the results of the first.
 func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
-	prefetch := db.takeAhead(services, h.now)
+	prefetch := db.takePrefetch(services, h.now)
 	var reads errgroup.Group // A failure does not cancel the other reads, because that would close their connections.
 	if prefetch == nil {
 		reads.Go(func() error { return db.readUsage(ctx, h, services) })
@@ -113,11 +113,11 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 		}
 	}
 	h.dropDiscardedUsage()
-	if err := db.readOffers(ctx, h, h.selectServices(services, needsOffers)); err != nil {
+	if err := db.readTargetLimits(ctx, h, h.selectServices(services, needsTargetLimits)); err != nil {
 		return err
 	}
 	withOlderStart, withCPUPeaks := h.selectServices(services, needsOlderStart), h.selectServices(services, needsCPUPeaks)
-	withStarts, shortOfCPU := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUTrouble)
+	withStarts, shortOfCPU := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUIncident)
 	reads.Go(func() error { return db.readStarts(ctx, h, withStarts) })
 	reads.Go(func() error { return db.readOlderStart(ctx, h, withOlderStart) })
 	reads.Go(func() error { return db.checkCPUCauses(ctx, h, shortOfCPU) })
@@ -186,7 +186,7 @@ func sortSignals(h *model.History) {
 	}
 	slices.SortFunc(h.Signals, byTime)
 	slices.SortFunc(h.NearLimit, byTime)
-	slices.SortFunc(h.Trouble, func(a, b recommender.Trouble) int {
+	slices.SortFunc(h.Incidents, func(a, b recommender.Incident) int {
 		return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Replica, b.Replica), cmp.Compare(a.MemoryBytes, b.MemoryBytes), cmp.Compare(a.Kind, b.Kind))
 	})
 }

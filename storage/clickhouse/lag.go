@@ -85,7 +85,7 @@ func (db *DB) syncReplica(r *replica, tables []string) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		who := fmt.Sprintf("the ClickHouse replica %s at %s", plain(r.name), db.config.Addr[r.address])
+		who := fmt.Sprintf("the ClickHouse replica %s at %s", cleanMessage(r.name), db.config.Addr[r.address])
 		db.catchUp(r, who, db.config.Database, tables, db.syncTable)
 	}()
 	select {
@@ -127,7 +127,7 @@ func (db *DB) awaitOtherReplicas(ctx context.Context, table string) error {
 	if err == nil || hasCode(err, proto.ErrAccessDenied, proto.ErrUnknownTable) {
 		return nil // Users without the right read what is there, and a dropped table is reported by its readers.
 	}
-	return fmt.Errorf("%w: the replica has not caught up on the table %s: %w", ErrAway, table, err)
+	return fmt.Errorf("%w: the replica has not caught up on the table %s: %w", ErrUnavailable, table, err)
 }
 
 func isStaleShard(err error) bool { return hasCode(err, proto.ErrAllReplicasAreStale) }
@@ -180,7 +180,7 @@ func (db *DB) catchUp(r *replica, who, database string, tables []string, attempt
 				return nil, nil // Users without the right read what is there, and a dropped table is reported by its readers.
 			}
 			r.lag.problem.Store(new(describeLag(who, database, table, err)))
-			db.skipIfUnfit(r, err)
+			db.leaveIfBroken(r, err)
 			return nil, err
 		}, backoff.WithBackOff(backoff.NewConstantBackOff(catchUpInterval)), backoff.WithMaxElapsedTime(0))
 		if err != nil {
@@ -193,8 +193,8 @@ func (db *DB) catchUp(r *replica, who, database string, tables []string, attempt
 
 // leaveIfBroken stops using a replica that has lost its connection to ClickHouse Keeper, because another replica may work. Leaving a
 // replica ends all running queries, so it stops doing that once each address has been tried.
-func (db *DB) skipIfUnfit(r *replica, err error) {
-	if !db.isUnfit(err, 0) {
+func (db *DB) leaveIfBroken(r *replica, err error) {
+	if !db.isBrokenServer(err, 0) {
 		return
 	}
 	if skipped := db.skippedReplicas.Add(1); skipped <= int64(len(db.config.Addr)) {
@@ -205,7 +205,7 @@ func (db *DB) skipIfUnfit(r *replica, err error) {
 func describeLag(who, database, table string, cause error) error {
 	detail := "no answer yet"
 	if exception, ok := asException(cause); ok {
-		detail = plain(exception.Message)
+		detail = cleanMessage(exception.Message)
 	}
 	return fmt.Errorf("%s has not caught up on the table %s (%s): see system.replication_queue there, and start the server that has "+
 		"the missing parts; if that server is lost for good, run `SYSTEM DROP REPLICA 'NAME' FROM DATABASE %s` with its name",

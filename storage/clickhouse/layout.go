@@ -57,16 +57,16 @@ func (db *DB) withOverrides(l *layout, overrides chgo.Settings) *layout {
 	return &layout{sharded: l.sharded, isCloud: l.isCloud, settings: settings}
 }
 
-type unsyncedKey struct{}
+type withoutCatchUpKey struct{}
 
 // withoutCatchUp returns a context whose queries do not wait for a replica to catch up. It is for checking and repairing the tables.
-func unsynced(ctx context.Context) context.Context {
-	return context.WithValue(ctx, unsyncedKey{}, true)
+func withoutCatchUp(ctx context.Context) context.Context {
+	return context.WithValue(ctx, withoutCatchUpKey{}, true)
 }
 
 // loadLayout returns the layout of the current ClickHouse server, and reads it if it is not known yet. Before the first query on a replica,
 // it waits briefly for that replica to catch up with the others.
-func (db *DB) prepare(ctx context.Context) (*layout, error) {
+func (db *DB) loadLayout(ctx context.Context) (*layout, error) {
 	if r := db.replica.Load(); r != nil && r.ctx.Err() == nil && r.layout.Load() != nil {
 		return r.layout.Load(), nil
 	}
@@ -101,7 +101,7 @@ func (db *DB) prepare(ctx context.Context) (*layout, error) {
 	}
 	maps.Copy(found.settings, db.settings)
 	// Do not remember the layout if there are no tables yet, or if this query skips the wait that later queries need.
-	skipsCatchUp := hasEngine("Replicated") && ctx.Value(unsyncedKey{}) != nil
+	skipsCatchUp := hasEngine("Replicated") && ctx.Value(withoutCatchUpKey{}) != nil
 	if len(engines) == 0 || skipsCatchUp {
 		return found, nil
 	}

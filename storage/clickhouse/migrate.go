@@ -18,7 +18,7 @@ import (
 // Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signals. Tables
 // that are up to date need no right to change them, and those of a newer version are left alone.
 func (db *DB) Create(ctx context.Context, schema Schema) error {
-	ctx = unsynced(ctx)
+	ctx = withoutCatchUp(ctx)
 	found, err := db.inspectAvailable(ctx, schema)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
 // has another type. It does not add a missing column, because its rows would be empty: 0 replicas would delete services, and missing labels
 // would end holds.
 func (db *DB) Apply(ctx context.Context, schema Schema) error {
-	ctx = unsynced(ctx)
+	ctx = withoutCatchUp(ctx)
 	if err := db.Create(ctx, schema); err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	if err != nil {
 		return err
 	}
-	schema = db.fit(schema, found)
+	schema = db.fitSchema(schema, found)
 	problems, err := db.checkColumns(ctx, schema)
 	if err != nil {
 		return err
@@ -260,25 +260,25 @@ func (s storedSchema) signalKinds() string {
 }
 
 // schemaChange is a difference between a table and the schema: a description, and the statement that removes the difference.
-type change struct{ problem, sql string }
+type schemaChange struct{ problem, sql string }
 
 // changes returns where the retention and the signal metrics differ from what the schema sets.
-func (s storedSchema) changes(schema Schema) []change {
-	var changes []change
+func (s storedSchema) changes(schema Schema) []schemaChange {
+	var changes []schemaChange
 	for _, table := range Tables {
 		days := schema.HistoryDays
 		if table.Name == "prometheus_metrics" {
 			days = schema.SampleDays
 		}
 		if table.expiresBy != "" && days > 0 && days != s.days(table.Name) {
-			changes = append(changes, change{
+			changes = append(changes, schemaChange{
 				fmt.Sprintf("%s does not keep its rows for %d days", table.Name, days),
 				fmt.Sprintf("ALTER TABLE %s.%s%s MODIFY TTL %s + INTERVAL %d DAY", quoteName(schema.localDatabase()), table.Name, schema.onCluster(), table.expiresBy, days),
 			})
 		}
 	}
 	if len(schema.SignalKinds) > 0 && schema.signalKinds() != s.signalKinds() {
-		changes = append(changes, change{"the signal metrics differ from " + schema.signalKinds(), schema.render("signals view")})
+		changes = append(changes, schemaChange{"the signal metrics differ from " + schema.signalKinds(), schema.render("signals view")})
 	}
 	return changes
 }

@@ -49,13 +49,13 @@ func nameList(names []string) string {
 // selectPosition returns the beginning of a query: "WITH [...] AS names SELECT position". The rest of the query can refer to the list as
 // names. The first column is the index of the row's service in that list. With half a million rows, sending the index is cheaper than
 // sending the name.
-func selectPlace(names []string) string {
-	return "WITH " + nameList(names) + " AS names SELECT " + placeAmong(names)
+func selectPosition(names []string) string {
+	return "WITH " + nameList(names) + " AS names SELECT " + positionAmong(names)
 }
 
 // positionAmong returns the SQL for the index of a row's service in names. For a single service it is a constant. Such a query is often
 // urgent, and each SQL function adds to the time that ClickHouse needs to plan it.
-func placeAmong(names []string) string {
+func positionAmong(names []string) string {
 	if len(names) == 1 {
 		return "toUInt32(0)"
 	}
@@ -78,7 +78,7 @@ func oneOf(services []string) string {
 }
 
 // keepOnly returns the entries of the given services, or all entries if none is given. It removes what oneOf has selected in excess.
-func only[V any](services []string, found map[string]V) map[string]V {
+func keepOnly[V any](services []string, found map[string]V) map[string]V {
 	if len(services) == 0 {
 		return found
 	}

@@ -20,9 +20,9 @@ import (
 func (db *DB) tolerate(table string, err error) error {
 	switch {
 	case err == nil:
-		db.failing.Delete(table)
+		db.failingTables.Delete(table)
 	case errors.Is(err, ErrSetup):
-		db.failing.Store(table, err)
+		db.failingTables.Store(table, err)
 		return nil
 	}
 	return err
@@ -33,7 +33,7 @@ func (db *DB) tolerateRead(h *histories, table string, err error) error {
 	if !errors.Is(err, ErrSetup) {
 		return err
 	}
-	db.suspects.Store(table, err)
+	db.failedReads.Store(table, err)
 	h.unreadable.Store(table, err)
 	return nil
 }
@@ -42,7 +42,7 @@ func (db *DB) tolerateRead(h *histories, table string, err error) error {
 // could have forbidden.
 func (db *DB) holdForTables(h *histories) {
 	for _, table := range Tables {
-		_, isFailing := db.failing.Load(table.Name)
+		_, isFailing := db.failingTables.Load(table.Name)
 		if _, isUnreadable := h.unreadable.Load(table.Name); isFailing || isUnreadable {
 			for _, history := range h.found {
 				table.hold(history)
@@ -92,8 +92,8 @@ func (db *DB) CheckOptional(ctx context.Context) (missing, forbidden []string, e
 		return nil, nil, err
 	}
 	for _, table := range Tables {
-		_, isFailing := db.failing.Load(table.Name)
-		_, hasFailedRead := db.suspects.Load(table.Name)
+		_, isFailing := db.failingTables.Load(table.Name)
+		_, hasFailedRead := db.failedReads.Load(table.Name)
 		_, isVisible := states.byTable[table.Name]
 		isInOrder := isVisible && !isFailing && !hasFailedRead
 		if isInOrder || !table.IsOptional() {
@@ -101,8 +101,8 @@ func (db *DB) CheckOptional(ctx context.Context) (missing, forbidden []string, e
 		}
 		err := db.checkTable(ctx, table.Name)
 		if err == nil {
-			db.failing.Delete(table.Name)
-			db.suspects.Delete(table.Name)
+			db.failingTables.Delete(table.Name)
+			db.failedReads.Delete(table.Name)
 			continue
 		}
 		sentence := fmt.Sprintf("the server works without the table %s: %s", table.Name, strings.TrimPrefix(err.Error(), ErrSetup.Error()+": "))

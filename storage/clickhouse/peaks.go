@@ -48,7 +48,7 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 		starting              proto.ColUInt8
 	)
 	sql := fmt.Sprintf("%s, toUnixTimestamp(slot), CAST(cpu_millis, 'UInt32'), CAST(starting, 'UInt8') FROM %s WHERE service IN names AND slot >= toDateTime(%d)",
-		selectPlace(services), db.table("service_cpu_peaks"), h.now.Add(-recommender.Window).Unix())
+		selectPosition(services), db.table("service_cpu_peaks"), h.now.Add(-recommender.Window).Unix())
 	return db.tolerateRead(h, "service_cpu_peaks", db.query(ctx, sql, func(i int) { // needs no lock, as no other query touches these fields
 		if same := slotsWithin(usage[position[i]], int64(start[i]), 1); len(same) > 0 {
 			slot := &same[0]
@@ -64,14 +64,14 @@ func needsCPUPeaks(h *model.History) bool {
 }
 
 // needsOlderStart reports whether the service's last start matters even if it was before the window of usage.
-func needsOlderStart(h *model.History) bool { return hasCPULimit(h) || hasPlannedMemory(h) }
+func needsOlderStart(h *model.History) bool { return hasCPULimit(h) || hasMemoryOverride(h) }
 
 // hasMemoryOverride reports whether a pin or a minimum has caused the last change of memory. How that change is reverted depends on whether
 // a replica has started since.
-func hasPlannedMemory(h *model.History) bool {
+func hasMemoryOverride(h *model.History) bool {
 	for _, change := range slices.Backward(h.Changes) {
 		if change.MemoryCause != "" {
-			return reason.IsPlanned(change.MemoryCause)
+			return reason.IsOverride(change.MemoryCause)
 		}
 	}
 	return false
@@ -80,11 +80,11 @@ func hasPlannedMemory(h *model.History) bool {
 // needsStarts reports whether the recommender needs to know when replicas have started. That is so if a pin or a minimum has set the
 // service's memory, or if the service has had both a scale-down of memory and a signal, a crash or thrashing.
 func needsStarts(h *model.History) bool {
-	if hasPlannedMemory(h) {
+	if hasMemoryOverride(h) {
 		return true
 	}
-	hasIncident := len(h.Signals) > 0 || slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
-		return t.Kind == recommender.TroubleCrash || t.Kind == recommender.TroubleThrashing
+	hasIncident := len(h.Signals) > 0 || slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool {
+		return t.Kind == recommender.IncidentCrash || t.Kind == recommender.IncidentThrashing
 	})
 	return hasIncident && !slices.IsSortedFunc(h.Changes, func(a, b recommender.Change) int {
 		return cmp.Compare(cmp.Or(a.Limits.MemoryBytes, a.Size.MemoryBytes), cmp.Or(b.Limits.MemoryBytes, b.Size.MemoryBytes))
@@ -161,5 +161,5 @@ func (db *DB) MemoryPeaks(ctx context.Context, services []string, start, end tim
 			peaks[service] = append(peaks[service], recommender.Slot{Start: int64(slot), MemoryBytes: model.ValidSize(0, memory, 0).MemoryBytes, MemoryReplicas: int32(replicas)})
 		}, &service, &slot, &memory, &replicas)
 	})
-	return only(services, peaks), err
+	return keepOnly(services, peaks), err
 }

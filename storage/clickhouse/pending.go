@@ -33,7 +33,7 @@ func (db *DB) inspectAvailable(ctx context.Context, schema Schema) (storedSchema
 	}
 	// The version cannot be read from all shards, so use the version on this server.
 	var version uint32
-	err = db.scanOne(ctx, "SELECT max(version) FROM "+quoteName(db.fit(schema, found).localDatabase())+".schema_migrations", &version)
+	err = db.scanOne(ctx, "SELECT max(version) FROM "+quoteName(db.fitSchema(schema, found).localDatabase())+".schema_migrations", &version)
 	found.version = max(found.version, int(version))
 	return found, err
 }

@@ -11,9 +11,9 @@ import (
 // presence lists which services of a batch have rows in the tables that are empty for most services. Only those services are then read from
 // each table.
 type presence struct {
-	signals, trouble, settings, advice, discards []string
+	signals, incidents, settings, advice, discards []string
 	// oldRows is each service's number of signals and incidents before signalsCutoff. It shows whether their cached form is still valid.
-	settledRows map[string]int
+	oldRows map[string]int
 }
 
 // readPresence asks all these tables in one query. That is cheaper than the queries that read and summarize their rows, which take
@@ -21,14 +21,14 @@ type presence struct {
 //
 // If a table is missing or forbidden, all services count as present in all tables. The read of each table then handles its own error.
 func (db *DB) readPresence(ctx context.Context, services []string, now time.Time) (presence, error) {
-	p := presence{settledRows: map[string]int{}}
-	countOld := "countIf(ts < " + instant(signalsSettledAt(now)) + ")"
+	p := presence{oldRows: map[string]int{}}
+	countOld := "countIf(ts < " + timeSQL(signalsCutoff(now)) + ")"
 	tables := []struct {
 		name, count string
 		services    *[]string
 	}{
 		{"recommendation_signals", countOld, &p.signals},
-		{"service_trouble", countOld, &p.trouble},
+		{"service_trouble", countOld, &p.incidents},
 		{"service_settings", "0", &p.settings},
 		{"service_advice", "0", &p.advice},
 		{"service_group_advice", "0", &p.advice},
@@ -47,7 +47,7 @@ func (db *DB) readPresence(ctx context.Context, services []string, now time.Time
 	err := db.scan(ctx, sql, func() {
 		*tables[table].services = append(*tables[table].services, service)
 		if rows > 0 {
-			p.settledRows[service] += int(rows)
+			p.oldRows[service] += int(rows)
 		}
 	}, &table, &service, &rows)
 	if errors.Is(err, ErrSetup) {

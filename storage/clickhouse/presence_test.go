@@ -38,7 +38,7 @@ func TestRareRowsAreReadAloneInABatchAndBesideAMissingTable(t *testing.T) {
 		require.NoError(t, err)
 		for _, name := range batch {
 			h := histories[name]
-			require.Equal(t, want[name], fmt.Sprint(len(h.Signals), len(h.Trouble), len(h.Settings), h.Advice != nil), name)
+			require.Equal(t, want[name], fmt.Sprint(len(h.Signals), len(h.Incidents), len(h.Settings), h.Advice != nil), name)
 		}
 	}
 

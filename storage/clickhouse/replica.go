@@ -27,7 +27,7 @@ const (
 
 // errNewReplica says that another server has become the current one. The query has not been sent, because that server has to catch up
 // first. DB.call then tries again.
-var errNewReplica = fmt.Errorf("%w: another server has taken over", ErrAway)
+var errNewReplica = fmt.Errorf("%w: another server has taken over", ErrUnavailable)
 
 // replica is the ClickHouse server that all connections go to. Replicas receive rows at different times, so with connections to several of
 // them a read could miss what has just been written.
@@ -59,14 +59,14 @@ func (db *DB) connect(ctx context.Context, login loginFunc) error {
 		}
 		if failures = err; err != nil {
 			count--
-			current.noteAbsence(err)
+			current.leaveIfUnreachable(err)
 		}
 	}
 	for i := range count {
 		address := (first + i) % len(db.config.Addr)
 		conn, err := db.connectTo(ctx, db.config.Addr[address], login)
 		if err == nil {
-			return db.choose(current, address, conn)
+			return db.adoptReplica(current, address, conn)
 		}
 		if failures != nil {
 			err = fmt.Errorf("%w; %w", failures, err)
@@ -79,7 +79,7 @@ func (db *DB) connect(ctx context.Context, login loginFunc) error {
 // leaveIfUnreachable is called when no connection to the replica could be made. A server with replicated tables may miss rows while it is
 // down. Leaving it makes the next connection treat it as a new server, which has to catch up first. That is needed even if there is no
 // other address.
-func (r *replica) noteAbsence(err error) {
+func (r *replica) leaveIfUnreachable(err error) {
 	if _, hasAnswered := asException(err); !hasAnswered && r.lag.isReplicated.Load() {
 		r.leave()
 	}
@@ -103,7 +103,7 @@ func (db *DB) reconnect(ctx context.Context, r *replica, login loginFunc) (found
 
 // adoptReplica makes the server at the other end of conn the current replica, unless another goroutine has chosen one meanwhile. It keeps
 // the connection only if there was no replica before, and otherwise returns errNewReplica.
-func (db *DB) choose(previous *replica, address int, conn *serverConn) error {
+func (db *DB) adoptReplica(previous *replica, address int, conn *serverConn) error {
 	next := &replica{address: address, name: conn.serverName()}
 	next.ctx, next.leave = context.WithCancel(context.Background())
 	if !db.replica.CompareAndSwap(previous, next) {
@@ -122,7 +122,7 @@ func (db *DB) choose(previous *replica, address int, conn *serverConn) error {
 
 // isBrokenServer reports whether an error shows a server that accepts connections but does not work. Either it has lost its connection to
 // ClickHouse Keeper, or a query has hung while there is another address to try.
-func (db *DB) isUnfit(err error, took time.Duration) bool {
+func (db *DB) isBrokenServer(err error, took time.Duration) bool {
 	if exception, ok := asException(err); ok {
 		return slices.Contains([]proto.Error{proto.ErrTableIsReadOnly, proto.ErrKeeperException, proto.ErrNoZookeeper}, exception.Code)
 	}

@@ -93,7 +93,7 @@ func TestReplicas(t *testing.T) {
 		require.EqualValues(t, 1, cores)
 
 		err = db.Exec(t.Context(), "SELECT throwIf(1, 'Table is in readonly mode', toInt32(242)) SETTINGS allow_custom_error_code_in_throwif = 1")
-		require.ErrorIs(t, err, clickhouse.ErrAway)
+		require.ErrorIs(t, err, clickhouse.ErrUnavailable)
 		cores, err = coresOf(t, db)
 		require.NoError(t, err)
 		require.EqualValues(t, 2, cores)
@@ -221,8 +221,8 @@ func TestServersAreReadOnlyFromAReplicaThatHasCaughtUp(t *testing.T) {
 		require.True(t, poll.IsDue(t.Context()), "a replica that is behind shows no change")
 	}
 	for code, want := range map[proto.Error]error{
-		proto.ErrTimeoutExceeded: clickhouse.ErrAway,
-		proto.ErrKeeperException: clickhouse.ErrAway,
+		proto.ErrTimeoutExceeded: clickhouse.ErrUnavailable,
+		proto.ErrKeeperException: clickhouse.ErrUnavailable,
 		proto.ErrAccessDenied:    nil,
 	} {
 		p.setFault(fault{text: synced, code: code})

@@ -23,7 +23,7 @@ import (
 // the rows are stored, and a starting server adds the rows that the previous one did not write.
 
 // deferredRows holds the rescues whose side rows are not stored yet, by service.
-type owedRows struct {
+type deferredRows struct {
 	mu      sync.Mutex
 	rescues map[string]model.Change
 }
@@ -43,7 +43,7 @@ func RescuesFirst(ctx context.Context, saveAndPublish func(context.Context) erro
 	if err := saveAndPublish(context.WithValue(ctx, deferralKey{}, &pending)); err != nil || pending.db == nil {
 		return err
 	}
-	return pending.db.saveOwedRows(ctx, pending.services)
+	return pending.db.saveDeferredRows(ctx, pending.services)
 }
 
 // mayDefer reports whether the side rows of a recommendation may be stored after it.
@@ -58,38 +58,38 @@ func (db *DB) deferSideRows(ctx context.Context, changes []model.Change) bool {
 	if !ok || slices.ContainsFunc(changes, func(c model.Change) bool { return !mayDefer(c.Recommendation) }) {
 		return false
 	}
-	db.owed.mu.Lock()
-	defer db.owed.mu.Unlock()
+	db.deferred.mu.Lock()
+	defer db.deferred.mu.Unlock()
 	pending.db = db
 	for _, change := range changes {
 		change.Recommendation = proto.CloneOf(change.Recommendation) // The caller may reuse it after a failure.
 		service := change.Recommendation.GetService()
-		db.owed.rescues[service], pending.services = change, append(pending.services, service)
+		db.deferred.rescues[service], pending.services = change, append(pending.services, service)
 	}
 	return true
 }
 
-// saveOwedRows stores the side rows that some services still lack. If two callers do that at once, their rows replace each other.
-func (db *DB) saveOwedRows(ctx context.Context, services []string) error {
+// saveDeferredRows stores the side rows that some services still lack. If two callers do that at once, their rows replace each other.
+func (db *DB) saveDeferredRows(ctx context.Context, services []string) error {
 	var changes []model.Change
-	db.owed.mu.Lock()
+	db.deferred.mu.Lock()
 	for _, service := range services {
-		if change, ok := db.owed.rescues[service]; ok {
+		if change, ok := db.deferred.rescues[service]; ok {
 			changes = append(changes, change)
 		}
 	}
-	db.owed.mu.Unlock()
+	db.deferred.mu.Unlock()
 	if len(changes) == 0 {
 		return nil
 	}
 	if err := db.saveSideRows(ctx, changes); err != nil {
 		return err
 	}
-	db.owed.mu.Lock()
-	defer db.owed.mu.Unlock()
+	db.deferred.mu.Lock()
+	defer db.deferred.mu.Unlock()
 	for _, change := range changes {
-		if service := change.Recommendation.GetService(); db.owed.rescues[service].Recommendation == change.Recommendation {
-			delete(db.owed.rescues, service)
+		if service := change.Recommendation.GetService(); db.deferred.rescues[service].Recommendation == change.Recommendation {
+			delete(db.deferred.rescues, service)
 		}
 	}
 	return nil
@@ -110,14 +110,14 @@ func (db *DB) CompleteRescues(ctx context.Context, loaded []*tidemarkv1.Recommen
 	if err != nil {
 		return err
 	}
-	db.owed.mu.Lock()
-	defer db.owed.mu.Unlock()
+	db.deferred.mu.Lock()
+	defer db.deferred.mu.Unlock()
 	for _, r := range rescues {
 		lacksLimits := r.GetTargetLimits() != nil && !limits[r.GetRevision()]
 		if lacksLimits || !causes[r.GetRevision()] {
 			// The record does not say for which resources it has ended an earlier target. So end the targets of all three: ending a target
 			// that was already over does no harm.
-			db.owed.rescues[r.GetService()] = model.Change{Recommendation: r, EndsTargets: [3]bool{true, true, true}}
+			db.deferred.rescues[r.GetService()] = model.Change{Recommendation: r, EndsTargets: [3]bool{true, true, true}}
 		}
 	}
 	return nil

@@ -91,7 +91,7 @@ func TestReadingAheadChangesNoHistory(t *testing.T) {
 	require.NoError(t, db.SaveDiscard(ctx, []string{"a/discarded"}, clickhouse.Discard{Start: start, End: start.Add(time.Minute), Extent: clickhouse.AllButUsage}))
 	check := func(service string) {
 		now := time.Now()
-		db.ReadAhead(ctx, service)
+		db.Prefetch(ctx, service)
 		require.NoError(t, db.SaveSamples(ctx, []model.Sample{{Service: service, Metric: model.MetricMemoryKill, Time: now, Value: 1 << 30}}))
 		got, err := db.Histories(ctx, []string{service}, now)
 		require.NoError(t, err)
@@ -132,7 +132,7 @@ func BenchmarkKill(b *testing.B) {
 			require.NoError(b, err)
 			took[name], began = took[name]+time.Since(began), time.Now()
 		}
-		db.ReadAhead(ctx, service)
+		db.Prefetch(ctx, service)
 		endStep("kill", db.SaveSamples(ctx, []model.Sample{{Service: service, Metric: model.MetricMemoryKill, Time: began, Value: 1 << 30}}))
 		_, err := db.Histories(ctx, []string{service}, time.Now())
 		endStep("history", err)

@@ -18,7 +18,7 @@ import (
 func (db *DB) ResizedSince(ctx context.Context, since time.Time) (services []string, err error) {
 	var service string
 	sql := fmt.Sprintf("SELECT DISTINCT service FROM %s WHERE since >= %s AND %s ORDER BY service",
-		db.table("service_allocations"), instant(since), hasValidName)
+		db.table("service_allocations"), timeSQL(since), hasValidName)
 	err = db.scan(ctx, sql, func() { services = append(services, service) }, &service)
 	return services, err
 }
@@ -42,7 +42,7 @@ func (db *DB) readSizesAndSignals(ctx context.Context, h *histories, services []
 	if err := db.readAllSignals(ctx, h, &present); err != nil {
 		return err
 	}
-	return db.readOffers(ctx, h, h.selectServices(services, needsOffers))
+	return db.readTargetLimits(ctx, h, h.selectServices(services, needsTargetLimits))
 }
 
 // RevisionID names one revision of a recommendation.

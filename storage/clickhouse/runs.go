@@ -30,7 +30,7 @@ func (db *DB) LatestRuns(ctx context.Context, schedules []string, limit int) ([]
 }
 
 func dueRunsOf(schedules []string) string {
-	isDue := "slot <= " + instant(time.Now().Add(model.MaxClockError))
+	isDue := "slot <= " + timeSQL(time.Now().Add(model.MaxClockError))
 	if len(schedules) == 0 {
 		return isDue
 	}

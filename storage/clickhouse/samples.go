@@ -81,7 +81,7 @@ func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]model.Arri
 	// A signal that arrived while ClickHouse's clock was ahead would hide all later ones of its service.
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)), CAST(%s, 'Bool') AS surge FROM %s
 		WHERE arrived_at BETWEEN now64(3) - INTERVAL %d MILLISECOND AND now64(3) + INTERVAL %d MILLISECOND GROUP BY service, surge ORDER BY surge`,
-		isSurge, db.table("recommendation_signals"), lookback.Milliseconds(), model.MaxClockError.Milliseconds())
+		isSurgeSQL, db.table("recommendation_signals"), lookback.Milliseconds(), model.MaxClockError.Milliseconds())
 	err := db.scan(ctx, sql, func() {
 		if model.ValidName(service) {
 			arrivals = append(arrivals, model.Arrival{Service: service, Time: time.UnixMilli(newest), Surge: surge})
@@ -121,7 +121,7 @@ func (db *DB) Health(ctx context.Context) (health model.Health, err error) {
 	}
 	sql := fmt.Sprintf("SELECT exception FROM %s WHERE database = %s AND view LIKE 'service_usage%%'",
 		table, quoteText(Schema{Database: db.config.Database, Sharded: sharded}.localDatabase()))
-	err = db.scan(ctx, sql, func() { views, health.ViewError = views+1, max(health.ViewError, plain(failure)) }, &failure)
+	err = db.scan(ctx, sql, func() { views, health.ViewError = views+1, max(health.ViewError, cleanMessage(failure)) }, &failure)
 	if views < len(usageViews) {
 		health.ViewError = "a view is missing, or hidden from the user: see tidemark schema check"
 	}

@@ -30,7 +30,7 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 			peaks[service] = model.ValidSize(cpu, memory, 0)
 		}, &service, &cpu, &memory)
 	})
-	return only(services, peaks), err
+	return keepOnly(services, peaks), err
 }
 
 // PastRecommendations returns the recommendations of each service since the given time and the last one before it, oldest first. Without
@@ -58,7 +58,7 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 	if err == nil {
 		err = db.dropTemporaryCPU(ctx, services, since, past)
 	}
-	return only(services, past), err
+	return keepOnly(services, past), err
 }
 
 // dropTemporaryCPU removes from past recommendations the CPU that was added only for a surge of load, and leaves the lasting CPU. It reads
@@ -80,13 +80,13 @@ func (db *DB) dropTemporaryCPU(ctx context.Context, services []string, since tim
 }
 
 // maxReportQueries is how many queries for reports run at once. They may take many seconds, and evaluations need the other connections.
-const maxReports = 2
+const maxReportQueries = 2
 
 // queryReport is like scan, but waits until fewer than maxReportQueries such queries are running.
 func (db *DB) queryReport(ctx context.Context, sql string, read func(), destinations ...any) error {
-	if err := db.reports.Acquire(ctx, 1); err != nil {
+	if err := db.reportQueries.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer db.reports.Release(1)
+	defer db.reportQueries.Release(1)
 	return db.scan(ctx, sql, read, destinations...)
 }

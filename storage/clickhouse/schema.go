@@ -82,8 +82,8 @@ func (s Schema) render(name string) string {
 		"Database": quoteName(s.localDatabase()), "DatabaseText": quoteText(s.localDatabase()), "OnCluster": s.onCluster(), "Replicated": "",
 		"SampleDays": cmp.Or(s.SampleDays, 3), "HistoryDays": cmp.Or(s.HistoryDays, 90),
 		"SignalKinds": cmp.Or(s.storedSignals, s.signalKinds()), "UsageViews": usageViews,
-		"TroubleKinds":   metricList(func(m model.Metric) bool { return m.Trouble != nil }),
-		"TroubleSignals": metricList(func(m model.Metric) bool { return m.Trouble != nil && m.Signal }),
+		"TroubleKinds":   metricList(func(m model.Metric) bool { return m.Incident != nil }),
+		"TroubleSignals": metricList(func(m model.Metric) bool { return m.Incident != nil && m.Signal }),
 		"SizeTables":     []string{"service_allocations", "service_allocation_details"},
 		// These two lists are a part of migration 7, so later tables and views do not join them.
 		"RepeatedTables": []string{"service_allocations", "service_allocation_details", "service_usage", "service_advice", "service_group_advice"},

@@ -163,13 +163,13 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 			Start: now.Unix(), CPUMillis: 1, CPUTotalMillis: 2, MemoryBytes: 3, CPUReplicas: 4, MemoryReplicas: 5, ThrottledSeconds: 6, ThrottlingKnown: true,
 			CPUPeakMillis: 7, Starting: true, CacheBytes: 8, CacheKnown: true,
 		}},
-		Signals: []recommender.Signal{{Time: now.Add(-time.Minute), Kill: true, MemoryBytes: 6 << 30}},
-		Offers:  []recommender.Offer{{MemoryBytes: 6 << 30}}, OffersKnown: true,
+		Signals:      []recommender.Signal{{Time: now.Add(-time.Minute), Kill: true, MemoryBytes: 6 << 30}},
+		TargetLimits: []recommender.TargetLimit{{MemoryBytes: 6 << 30}}, TargetLimitsKnown: true,
 		NearLimit: []recommender.Signal{{Time: now.Add(-time.Second), MemoryBytes: 4 << 30}},
-		Trouble: []recommender.Trouble{
-			{Kind: recommender.TroubleCrash, Time: now.Add(-3 * time.Second), Replica: "0"},
-			{Kind: recommender.TroubleEviction, Time: now.Add(-2 * time.Second), MemoryBytes: 3 << 30},
-			{Kind: recommender.TroubleThrashing, Time: now.Add(-time.Second), MemoryBytes: 5 << 30, ReadsPerCPUSecond: 900},
+		Incidents: []recommender.Incident{
+			{Kind: recommender.IncidentCrash, Time: now.Add(-3 * time.Second), Replica: "0"},
+			{Kind: recommender.IncidentEviction, Time: now.Add(-2 * time.Second), MemoryBytes: 3 << 30},
+			{Kind: recommender.IncidentThrashing, Time: now.Add(-time.Second), MemoryBytes: 5 << 30, ReadsPerCPUSecond: 900},
 		},
 		Settings: []recommender.Setting{{
 			Time: now.Add(-time.Minute).UTC(), LastSeen: now, Engine: "it's", Name: "max", Bytes: 1 << 30, FloorBytes: 2 << 30, LimitBytes: 5 << 30,
@@ -210,10 +210,10 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	require.NoError(t, db.SaveSamples(t.Context(), []model.Sample{
 		{Service: "a/b", Metric: model.MetricMemoryKill, Time: want.Signals[0].Time, Value: 6 << 30},
 		{Service: "a/b", Metric: model.MetricMemoryNearLimit, Time: want.NearLimit[0].Time, Value: 4 << 30},
-		{Service: "a/b", Metric: model.MetricCrash, Replica: "0", Time: want.Trouble[0].Time, Value: 1},
-		{Service: "a/b", Metric: model.MetricMemoryEviction, Time: want.Trouble[1].Time, Value: 3 << 30},
-		{Service: "a/b", Metric: model.MetricMemoryPressure, Time: want.Trouble[2].Time, Value: 5 << 30},
-		{Service: "a/b", Metric: model.MetricDiskReads, Time: want.Trouble[2].Time, Value: 900},
+		{Service: "a/b", Metric: model.MetricCrash, Replica: "0", Time: want.Incidents[0].Time, Value: 1},
+		{Service: "a/b", Metric: model.MetricMemoryEviction, Time: want.Incidents[1].Time, Value: 3 << 30},
+		{Service: "a/b", Metric: model.MetricMemoryPressure, Time: want.Incidents[2].Time, Value: 5 << 30},
+		{Service: "a/b", Metric: model.MetricDiskReads, Time: want.Incidents[2].Time, Value: 900},
 	}))
 	require.NoError(t, db.SaveRecommendations(t.Context(), []model.Change{{Recommendation: &tidemarkv1.Recommendation{
 		Service: "a/b", Revision: 1, CurrentLimits: &tidemarkv1.Limits{MemoryBytes: 5 << 30}, TargetLimits: &tidemarkv1.Limits{MemoryBytes: 6 << 30},
@@ -229,9 +229,9 @@ func TestEveryFieldOfAHistoryIsStored(t *testing.T) {
 	require.NoError(t, err)
 	require.WithinDuration(t, time.Now(), histories["a/b"].Settings[0].LastSeen, time.Minute)
 	histories["a/b"].Settings[0].LastSeen = now
-	require.Len(t, histories["a/b"].Offers, 1)
-	require.WithinDuration(t, time.Now(), histories["a/b"].Offers[0].Time, time.Minute)
-	histories["a/b"].Offers[0].Time = time.Time{}
+	require.Len(t, histories["a/b"].TargetLimits, 1)
+	require.WithinDuration(t, time.Now(), histories["a/b"].TargetLimits[0].Time, time.Minute)
+	histories["a/b"].TargetLimits[0].Time = time.Time{}
 	require.Equal(t, &forGroup, histories["a/c"].Advice)
 	older, err := db.MemoryPeaks(t.Context(), []string{"a/b"}, now.Add(-recommender.MaxMemoryWindow), now.Add(-recommender.Window))
 	require.NoError(t, err)

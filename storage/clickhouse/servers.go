@@ -51,7 +51,7 @@ func (db *DB) onFirstReplica(ctx context.Context) (context.Context, error) {
 }
 
 // Servers returns the newest row of each server, those with the highest revision first. On replicated tables it waits for the rows
-// that were written to other replicas, and fails with ErrAway if they do not come.
+// that were written to other replicas, and fails with ErrUnavailable if they do not come.
 //
 // The embedded ClickHouse usually runs in the process of its server, and ends with it. There, Servers leaves out the rows from before
 // ClickHouse's start, which are left over from a crash or come from a backup.

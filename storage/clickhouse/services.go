@@ -28,7 +28,7 @@ func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, e
 	if hasFuture {
 		failure = db.supersedeFuture(ctx) // Another program may have written a size that such a row hides.
 	}
-	db.unsuperseded.Store(&failure)
+	db.supersedeFailure.Store(&failure)
 	if hasFuture && failure == nil {
 		services, _, err = db.newestSizes(ctx, "true", since, 0)
 	}
@@ -46,7 +46,7 @@ func (db *DB) NewestSizes(ctx context.Context, names []string) (map[string]model
 	for _, service := range services {
 		found[service.Name] = service
 	}
-	return only(names, found), err
+	return keepOnly(names, found), err
 }
 
 // SizesSince returns the size that each of the named services had at a time, and the later ones, oldest first.
@@ -69,7 +69,7 @@ func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (
 func (db *DB) Backdated(ctx context.Context, since time.Time) (services []string, next time.Time, err error) {
 	const insertTime = 10 * time.Second // A row becomes visible a little after the time in its arrived_at.
 	sql := fmt.Sprintf("SELECT groupUniqArray(service), now64(3) FROM %s WHERE arrived_at > %s AND since < arrived_at - INTERVAL 20 MINUTE",
-		db.table("service_allocations"), instant(since))
+		db.table("service_allocations"), timeSQL(since))
 	if err := db.scanOne(ctx, sql, &services, &next); err != nil {
 		return nil, since, err
 	}
@@ -122,8 +122,8 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, li
 	if since.IsZero() {
 		having += page
 	} else {
-		where += fmt.Sprintf(" AND service IN (SELECT service FROM %s WHERE arrived_at > %s)", db.table("service_allocations"), instant(since))
-		isNew = "greatest(arrived_at, since) > " + instant(since)
+		where += fmt.Sprintf(" AND service IN (SELECT service FROM %s WHERE arrived_at > %s)", db.table("service_allocations"), timeSQL(since))
+		isNew = "greatest(arrived_at, since) > " + timeSQL(since)
 	}
 	return db.readNewest(ctx, fmt.Sprintf("(%s) WHERE %s%s", db.newestRows("*, since, arrived_at", where, having), isNew, page), db.readDetailsOf)
 }

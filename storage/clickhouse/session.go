@@ -162,7 +162,7 @@ func (s *Session) explain(err error) error {
 	if exception, ok := asException(err); ok {
 		return fmt.Errorf("%s (ClickHouse error %d)", strings.TrimPrefix(exception.Message, "DB::Exception: "), int(exception.Code))
 	}
-	if errors.Is(explained, ErrAway) {
+	if errors.Is(explained, ErrUnavailable) {
 		return explained
 	}
 	return err

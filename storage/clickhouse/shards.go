@@ -47,7 +47,7 @@ func (s Schema) distributedTables() []string {
 }
 
 // fitSchema completes a schema with the configured database, and with how the existing tables are kept.
-func (db *DB) fit(schema Schema, found storedSchema) Schema {
+func (db *DB) fitSchema(schema Schema, found storedSchema) Schema {
 	schema.Database, schema.Sharded, schema.replicatedDatabase = db.config.Database, schema.Sharded || found.sharded, found.replicatedDatabase
 	if schema.replicatedDatabase {
 		schema.Cluster = ""
@@ -60,9 +60,9 @@ func (db *DB) fit(schema Schema, found storedSchema) Schema {
 func (db *DB) checkCluster(ctx context.Context, schema Schema, found storedSchema) (fitted Schema, problems []string, err error) {
 	if found.replicatedDatabase {
 		problems, err = db.checkReplicatedDatabase(ctx, schema, found)
-		return db.fit(schema, found), problems, err
+		return db.fitSchema(schema, found), problems, err
 	}
-	schema = db.fit(schema, found)
+	schema = db.fitSchema(schema, found)
 	if schema.Cluster == "" {
 		return schema, nil, nil
 	}

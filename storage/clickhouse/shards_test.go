@@ -179,8 +179,8 @@ func TestShards(t *testing.T) {
 			require.NoError(t, err)
 		}
 		_, err := sharded.DB.Histories(t.Context(), names, time.Now())
-		require.ErrorIs(t, err, clickhouse.ErrAway)
-		require.ErrorIs(t, sharded.DB.SaveSizes(t.Context(), []model.Service{{Name: "new/a"}, {Name: "new/d"}}), clickhouse.ErrAway)
+		require.ErrorIs(t, err, clickhouse.ErrUnavailable)
+		require.ErrorIs(t, sharded.DB.SaveSizes(t.Context(), []model.Service{{Name: "new/a"}, {Name: "new/d"}}), clickhouse.ErrUnavailable)
 		require.EventuallyWithT(t, func(c *assert.CollectT) {
 			status, err := sharded.Client.GetStatus(t.Context(), &tidemarkv1.GetStatusRequest{})
 			assert.NoError(c, err)

@@ -52,7 +52,7 @@ func (db *DB) readMoments(ctx context.Context, h *histories, q momentQuery, yiel
 		}
 	}
 	sql := fmt.Sprintf(`%s, toUnixTimestamp64Milli(ts), CAST(replica, 'String'), metric_name, %s, toUnixTimestamp64Milli(arrived_at)
-		FROM %s WHERE service IN names AND ts >= %s AND (%s) ORDER BY service, ts, replica`, selectPlace(q.services), q.value, db.table(q.table), instant(q.from), q.where)
+		FROM %s WHERE service IN names AND ts >= %s AND (%s) ORDER BY service, ts, replica`, selectPosition(q.services), q.value, db.table(q.table), timeSQL(q.from), q.where)
 	err := db.query(ctx, sql, func(i int) {
 		m := &current[position[i]]
 		if m.millis != millis[i] {

@@ -25,27 +25,27 @@ const signalsPerRead = 160_000
 
 // signalsCutoff returns the midnight before which signals and incidents are old enough to be cached. Unlike sizesCutoff, it is the same for
 // all services, because few of them have many signals.
-func signalsSettledAt(now time.Time) time.Time {
-	return now.Add(-recommender.SettledAfter).Truncate(settledLifetime)
+func signalsCutoff(now time.Time) time.Time {
+	return now.Add(-recommender.CondenseAfter).Truncate(condensedLifetime)
 }
 
 // condensedSignals is the cached form of a service's signals and incidents before signalsCutoff.
-type settledSignals struct {
+type condensedSignals struct {
 	// The entry is valid only while the number of old rows and the service's discards are still these.
 	rows     int
 	discards []Discard
 
 	signals, nearLimit          []recommender.Signal
-	trouble                     []recommender.Trouble
+	incidents                   []recommender.Incident
 	signalArrival, surgeArrival time.Time
 }
 
 // readAllSignals reads signals and incidents. If a service's old ones are in the cache, it reads only those after the cutoff. Otherwise it
 // reads all, and caches the old ones if there are many.
 func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presence) error {
-	cutoff, cached := signalsSettledAt(h.now), map[string]*settledSignals{}
-	for service, rows := range present.settledRows {
-		if s := db.settledSignals.get(service, cutoff); s != nil && s.rows == rows && slices.Equal(s.discards, h.discards[service]) {
+	cutoff, cached := signalsCutoff(h.now), map[string]*condensedSignals{}
+	for service, rows := range present.oldRows {
+		if s := db.condensedSignals.get(service, cutoff); s != nil && s.rows == rows && slices.Equal(s.discards, h.discards[service]) {
 			cached[service] = s
 		}
 	}
@@ -55,7 +55,7 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 		all := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] != nil })
 		recent := slices.DeleteFunc(services, func(service string) bool { return cached[service] == nil })
 		reads.Go(func() error {
-			for _, part := range splitBySignals(all, present.settledRows) {
+			for _, part := range splitBySignals(all, present.oldRows) {
 				if err := read(ctx, h, part, h.now.Add(-signalWindow)); err != nil {
 					return err
 				}
@@ -67,18 +67,18 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 		}
 	}
 	readSome(db.readSignals, present.signals)
-	readSome(db.readTrouble, present.trouble)
+	readSome(db.readIncidents, present.incidents)
 	if err := reads.Wait(); err != nil {
 		return err
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for service, rows := range present.settledRows {
-		if cached[service] == nil && rows >= manySettledSignals {
-			cached[service] = takeSettled(h.history([]byte(service)), cutoff)
+	for service, rows := range present.oldRows {
+		if cached[service] == nil && rows >= minSignalsToCache {
+			cached[service] = takeOldSignals(h.history([]byte(service)), cutoff)
 			cached[service].rows, cached[service].discards = rows, h.discards[service]
 			if !h.hasUnreadable() {
-				db.settledSignals.put(service, cutoff, cached[service])
+				db.condensedSignals.put(service, cutoff, cached[service])
 			}
 		}
 		if s := cached[service]; s != nil {
@@ -101,15 +101,15 @@ func splitBySignals(services []string, counts map[string]int) (parts [][]string)
 }
 
 // takeOldSignals removes the signals and incidents before the cutoff from a history, and returns them condensed.
-func takeSettled(h *model.History, cutoff time.Time) *settledSignals {
+func takeOldSignals(h *model.History, cutoff time.Time) *condensedSignals {
 	sortSignals(h)
-	s := &settledSignals{signalArrival: h.SignalArrival, surgeArrival: h.SurgeArrival}
+	s := &condensedSignals{signalArrival: h.SignalArrival, surgeArrival: h.SurgeArrival}
 	isOld := func(signal recommender.Signal) bool { return signal.Time.Before(cutoff) }
 	signals, nearLimit := countWhile(h.Signals, isOld), countWhile(h.NearLimit, isOld)
-	incidents := countWhile(h.Trouble, func(t recommender.Trouble) bool { return t.Time.Before(cutoff) })
+	incidents := countWhile(h.Incidents, func(t recommender.Incident) bool { return t.Time.Before(cutoff) })
 	s.signals, h.Signals = recommender.CondenseSignals(h.Signals[:signals]), slices.Clone(h.Signals[signals:])
 	s.nearLimit, h.NearLimit = recommender.CondenseSignals(h.NearLimit[:nearLimit]), slices.Clone(h.NearLimit[nearLimit:])
-	s.trouble, h.Trouble = slices.Clone(h.Trouble[:incidents]), h.Trouble[incidents:]
+	s.incidents, h.Incidents = slices.Clone(h.Incidents[:incidents]), h.Incidents[incidents:]
 	return s
 }
 
@@ -122,12 +122,12 @@ func countWhile[T any](items []T, meets func(T) bool) (count int) {
 }
 
 // addTo adds the cached signals and incidents to a history, apart from those that have left the signalWindow meanwhile.
-func (s *settledSignals) addTo(h *model.History) {
+func (s *condensedSignals) addTo(h *model.History) {
 	begin := h.Now.Add(-signalWindow)
 	isExpired := func(signal recommender.Signal) bool { return signal.Time.Before(begin) }
 	h.Signals = slices.Concat(s.signals[countWhile(s.signals, isExpired):], h.Signals)
 	h.NearLimit = slices.Concat(s.nearLimit[countWhile(s.nearLimit, isExpired):], h.NearLimit)
-	h.Trouble = slices.Concat(s.trouble[countWhile(s.trouble, func(t recommender.Trouble) bool { return t.Time.Before(begin) }):], h.Trouble)
+	h.Incidents = slices.Concat(s.incidents[countWhile(s.incidents, func(t recommender.Incident) bool { return t.Time.Before(begin) }):], h.Incidents)
 	if s.signalArrival.After(h.SignalArrival) {
 		h.SignalArrival = s.signalArrival
 	}
@@ -146,7 +146,7 @@ func (db *DB) readSignals(ctx context.Context, h *histories, services []string, 
 	dayAgo := h.now.Add(-24 * time.Hour)
 	q := momentQuery{
 		table: "recommendation_signals", value: "toFloat64(memory_bytes)", services: services, from: from,
-		where: "arrived_at >= " + instant(dayAgo) + " OR NOT " + isSurge,
+		where: "arrived_at >= " + timeSQL(dayAgo) + " OR NOT " + isSurgeSQL,
 	}
 	found := make([]serviceSignals, len(services))
 	err := db.readMoments(ctx, h, q, func(position uint32, m *moment) { found[position].add(m, dayAgo.UnixMilli()) })

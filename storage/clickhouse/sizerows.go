@@ -26,7 +26,7 @@ import (
 const maxSizeRows = int(signalWindow / time.Minute)
 
 // sizeSummary describes all rows of a service in service_allocations. It is read first, to decide which of the rows to read.
-type sizeIndex struct {
+type sizeSummary struct {
 	service  string
 	rows     int
 	earlier  int    // how many of the rows are before the week of readSizeSummaries' argument begin
@@ -48,33 +48,33 @@ func weekOf(t time.Time) string {
 
 // timeSQL returns a time as SQL of the type DateTime64(3), which the columns have. If they were compared with a plain DateTime,
 // ClickHouse's index would skip the rows of the last second before it.
-func instant(t time.Time) string {
+func timeSQL(t time.Time) string {
 	return fmt.Sprintf("fromUnixTimestamp64Milli(toInt64(%d), 'UTC')", max(0, t.UnixMilli()))
 }
 
 // readSizeSummaries returns a summary for each of the services that has sizes, in the order of their names.
-func (db *DB) readSizeIndex(ctx context.Context, services []string, begin time.Time) ([]sizeIndex, error) {
+func (db *DB) readSizeSummaries(ctx context.Context, services []string, begin time.Time) ([]sizeSummary, error) {
 	var (
-		found          = make([]sizeIndex, len(services))
+		found          = make([]sizeSummary, len(services))
 		position       proto.ColUInt32
 		isEarlier      proto.ColUInt8
 		rows, checksum proto.ColUInt64
 		newest         proto.ColInt64
 	)
 	sql := fmt.Sprintf(`%s, toUInt8(toMonday(since) < %s) AS is_earlier, count(), toUnixTimestamp64Milli(max(since)), sum(%s)
-		FROM %s WHERE service IN names GROUP BY service, is_earlier`, selectPlace(services), weekOf(begin), checksumSQL, db.table("service_allocations"))
+		FROM %s WHERE service IN names GROUP BY service, is_earlier`, selectPosition(services), weekOf(begin), checksumSQL, db.table("service_allocations"))
 	err := db.query(ctx, sql, func(i int) {
 		summary := &found[position[i]]
 		summary.service, summary.rows, summary.newest = services[position[i]], summary.rows+int(rows[i]), max(summary.newest, newest[i])
 		summary.earlier += int(isEarlier[i]) * int(rows[i])
 		summary.checksum += checksum[i]
 	}, &position, &isEarlier, &rows, &newest, &checksum)
-	return slices.DeleteFunc(found, func(summary sizeIndex) bool { return summary.rows == 0 }), err
+	return slices.DeleteFunc(found, func(summary sizeSummary) bool { return summary.rows == 0 }), err
 }
 
 // sizeQuery asks for the rows of some services.
 type sizeQuery struct {
-	services []sizeIndex
+	services []sizeSummary
 	from     time.Time // zero for all rows
 	// withEarlier moves from back to the Monday of its week. Of the rows before that, it adds the first, the last, and the last details of
 	// a size that the service's owner has set.
@@ -99,7 +99,7 @@ func (q sizeQuery) names() []string {
 type sizeTable struct {
 	name, timeColumn        string
 	numbers, texts, noTexts string // SQL for the columns. Only the newest row needs its texts, and the others get noTexts.
-	picksEarlier            string // SQL for the times of the earlier rows that sizeQuery.withEarlier adds
+	earlierTimes            string // SQL for the times of the earlier rows that sizeQuery.withEarlier adds
 }
 
 var (
@@ -121,12 +121,12 @@ func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 		lowest = fmt.Sprintf("CAST('[%s]', 'Array(Int64)')[place + 1]", strings.Join(newest, ","))
 	}
 	with := fmt.Sprintf("WITH %s AS names, %s AS place, toUnixTimestamp64Milli(%s) >= %s AS is_newest ",
-		nameList(q.names()), placeAmong(q.names()), t.timeColumn, lowest)
+		nameList(q.names()), positionAmong(q.names()), t.timeColumn, lowest)
 	rowsWith := func(texts string) string {
 		return fmt.Sprintf("SELECT place, %s, %s FROM %s WHERE service IN names", t.numbers, texts, db.table(t.name))
 	}
 	rows := rowsWith(fmt.Sprintf("if(is_newest, %s, %s)", t.texts, t.noTexts))
-	from := instant(q.from)
+	from := timeSQL(q.from)
 	if q.withEarlier {
 		from = fmt.Sprintf("toDateTime64(%s, 3, 'UTC')", weekOf(q.from))
 	}
@@ -134,7 +134,7 @@ func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	if !q.from.IsZero() {
 		rest = fmt.Sprintf(" AND %s >= %s", t.timeColumn, from)
 	}
-	if slices.ContainsFunc(q.services, func(summary sizeIndex) bool { return summary.rows > maxSizeRows }) {
+	if slices.ContainsFunc(q.services, func(summary sizeSummary) bool { return summary.rows > maxSizeRows }) {
 		rest += fmt.Sprintf(" ORDER BY service DESC, %s DESC, arrived_at DESC LIMIT %d BY service", t.timeColumn, maxSizeRows)
 	}
 	if q.limit > 0 {
@@ -143,11 +143,11 @@ func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	switch {
 	case q.withEarlier:
 		picks := fmt.Sprintf("SELECT service, arrayJoin([%s]) FROM %s WHERE service IN names AND toMonday(%s) < %s GROUP BY service",
-			t.picksEarlier, db.table(t.name), t.timeColumn, weekOf(q.from))
+			t.earlierTimes, db.table(t.name), t.timeColumn, weekOf(q.from))
 		return with + rows + rest + " UNION ALL " + rows + fmt.Sprintf(" AND (service, %s) IN (%s)", t.timeColumn, picks)
 	case q.textsFrom != 0:
-		arrival := instant(time.UnixMilli(q.textsFrom))
-		rest = " AND arrived_at >= " + instant(q.from.Add(-maxLead)) + rest
+		arrival := timeSQL(time.UnixMilli(q.textsFrom))
+		rest = " AND arrived_at >= " + timeSQL(q.from.Add(-maxTimeAhead)) + rest
 		newer, older := rows+" AND arrived_at >= "+arrival+rest, rowsWith(t.noTexts)+" AND arrived_at < "+arrival+rest
 		return with + newer + " UNION ALL " + older
 	default:
@@ -180,7 +180,7 @@ func (db *DB) readSizeRows(ctx context.Context, q sizeQuery) ([]sizeRows, error)
 		// have no labels.
 		lacksNewest := count == 0 || rows.allocations[count-1].since < newest
 		if isAskedFor && lacksNewest {
-			return nil, fmt.Errorf("%w: sizes were deleted while they were read", ErrAway)
+			return nil, fmt.Errorf("%w: sizes were deleted while they were read", ErrUnavailable)
 		}
 	}
 	return found, db.readDetails(ctx, q, found)

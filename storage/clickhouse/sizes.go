@@ -40,34 +40,34 @@ const (
 // readSizes reads the sizes within the signalWindow with their causes, and the last size before it. Of still earlier sizes, it reads the
 // last one that the service's owner has set.
 func (db *DB) readSizes(ctx context.Context, h *histories, services []string) error {
-	begin := h.now.Add(-signalWindow - settledLifetime)
-	if len(services) == 1 && db.settledSizes.get(services[0], settledAt(services[0], h.now)) == nil {
+	begin := h.now.Add(-signalWindow - condensedLifetime)
+	if len(services) == 1 && db.condensedSizes.get(services[0], sizesCutoff(services[0], h.now)) == nil {
 		if isDone, err := db.readFewSizes(ctx, h, services[0], begin); isDone || err != nil {
 			return err
 		}
 	}
-	summaries, err := db.readSizeIndex(ctx, services, begin)
+	summaries, err := db.readSizeSummaries(ctx, services, begin)
 	if err != nil {
 		return err
 	}
-	var cached, others []sizeIndex
+	var cached, others []sizeSummary
 	for _, summary := range summaries {
-		if db.settledSizes.get(summary.service, settledAt(summary.service, h.now)) != nil && summary.newest <= h.now.UnixMilli() {
+		if db.condensedSizes.get(summary.service, sizesCutoff(summary.service, h.now)) != nil && summary.newest <= h.now.UnixMilli() {
 			cached = append(cached, summary)
 		} else {
 			others = append(others, summary)
 		}
 	}
-	const recentShare = float64(recommender.SettledAfter+settledLifetime) / float64(signalWindow)
+	const recentShare = float64(recommender.CondenseAfter+condensedLifetime) / float64(signalWindow)
 	for _, part := range splitByRows(cached, recentShare, recentRowsPerRead) {
 		outdated, err := db.readRecentSizes(ctx, h, part)
-		if err := cmp.Or(err, h.checkBound()); err != nil {
+		if err := cmp.Or(err, h.checkChangeCount()); err != nil {
 			return err
 		}
 		others = append(others, outdated...)
 	}
 	for _, part := range splitByRows(others, 1, rowsPerRead) {
-		if err := cmp.Or(db.readAllSizes(ctx, h, part, begin), h.checkBound()); err != nil {
+		if err := cmp.Or(db.readAllSizes(ctx, h, part, begin), h.checkChangeCount()); err != nil {
 			return err
 		}
 	}
@@ -76,7 +76,7 @@ func (db *DB) readSizes(ctx context.Context, h *histories, services []string) er
 
 // checkChangeCount returns ErrTooLarge if the read is Bounded and the histories have too many changes. It takes no lock, so only readSizes,
 // which is the only writer of the count, may call it.
-func (h *histories) checkBound() error {
+func (h *histories) checkChangeCount() error {
 	if h.isBounded && h.changes > maxHeldChanges {
 		return ErrTooLarge
 	}
@@ -86,7 +86,7 @@ func (h *histories) checkBound() error {
 // splitByRows splits the services into groups for one query each. A group has about maxRows rows to read, assuming that the query reads the
 // given share of each service's rows. Its names also fit into a query four times, which is how often the query that is sent to a shard
 // repeats them.
-func splitByRows(summaries []sizeIndex, share, maxRows float64) (parts [][]sizeIndex) {
+func splitByRows(summaries []sizeSummary, share, maxRows float64) (parts [][]sizeSummary) {
 	first, rows, bytes := 0, 0.0, 0
 	for i, summary := range summaries {
 		rows, bytes = rows+share*float64(summary.rows-summary.earlier), bytes+len(quoteText(summary.service))
@@ -100,15 +100,15 @@ func splitByRows(summaries []sizeIndex, share, maxRows float64) (parts [][]sizeI
 
 // queryFrom returns the query for the rows from begin on, and for the few earlier ones that matter. If no service has many earlier rows,
 // the query simply reads all rows.
-func queryFrom(summaries []sizeIndex, begin time.Time) sizeQuery {
-	if !slices.ContainsFunc(summaries, func(summary sizeIndex) bool { return summary.earlier > fewRows }) {
+func queryFrom(summaries []sizeSummary, begin time.Time) sizeQuery {
+	if !slices.ContainsFunc(summaries, func(summary sizeSummary) bool { return summary.earlier > fewRows }) {
 		return sizeQuery{services: summaries}
 	}
 	return sizeQuery{services: summaries, from: begin, withEarlier: true}
 }
 
 // readAllSizes reads the sizes of services without the cache, and fills it.
-func (db *DB) readAllSizes(ctx context.Context, h *histories, summaries []sizeIndex, begin time.Time) error {
+func (db *DB) readAllSizes(ctx context.Context, h *histories, summaries []sizeSummary, begin time.Time) error {
 	found, err := db.readSizeRows(ctx, queryFrom(summaries, begin))
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (db *DB) readAllSizes(ctx context.Context, h *histories, summaries []sizeIn
 // readFewSizes is like readAllSizes for one service, but saves the query for its summary, for which the answer to an OOM kill would have to
 // wait. If the service turns out to have many rows, it adds nothing and returns false.
 func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, begin time.Time) (isDone bool, err error) {
-	q, found := sizeQuery{services: []sizeIndex{{service: service}}, limit: 2 * fewRows}, make([]sizeRows, 1)
+	q, found := sizeQuery{services: []sizeSummary{{service: service}}, limit: 2 * fewRows}, make([]sizeRows, 1)
 	if err := db.readAllocations(ctx, q, found); err != nil {
 		return false, err
 	}
@@ -138,18 +138,18 @@ func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, be
 }
 
 // addAllSizes turns the rows of each service into changes, updates the cache, and adds the changes to the histories.
-func (db *DB) addAllSizes(ctx context.Context, h *histories, summaries []sizeIndex, found []sizeRows, begin time.Time) error {
+func (db *DB) addAllSizes(ctx context.Context, h *histories, summaries []sizeSummary, found []sizeRows, begin time.Time) error {
 	lists := make([]*changeList, len(summaries))
 	for i, summary := range summaries {
-		lists[i] = &changeList{sizeIndex: summary, now: h.now}
-		lists[i].add(found[i], settledAt(summary.service, h.now).Add(recommender.SettledAfter-signalWindow))
+		lists[i] = &changeList{sizeSummary: summary, now: h.now}
+		lists[i].add(found[i], sizesCutoff(summary.service, h.now).Add(recommender.CondenseAfter-signalWindow))
 	}
 	if err := db.completeSizes(ctx, h, lists, begin); err != nil {
 		return err
 	}
 	for i, list := range lists {
 		if !h.hasUnreadable() {
-			db.settledSizes.put(list.service, settledAt(list.service, h.now), list.settle(found[i]))
+			db.condensedSizes.put(list.service, sizesCutoff(list.service, h.now), list.condense(found[i]))
 		}
 		list.addTo(h)
 	}
@@ -158,17 +158,17 @@ func (db *DB) addAllSizes(ctx context.Context, h *histories, summaries []sizeInd
 
 // readRecentSizes reads the recent sizes of cached services, and adds them to the histories together with the cached ones. It returns the
 // services for which that is not possible, as when their old rows have changed. Those have to be read completely.
-func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []sizeIndex) (outdated []sizeIndex, err error) {
-	from := h.now.Add(-recommender.SettledAfter - settledLifetime)
-	leastRecent := slices.MinFunc(summaries, func(a, b sizeIndex) int { return cmp.Compare(a.newest, b.newest) })
+func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []sizeSummary) (outdated []sizeSummary, err error) {
+	from := h.now.Add(-recommender.CondenseAfter - condensedLifetime)
+	leastRecent := slices.MinFunc(summaries, func(a, b sizeSummary) int { return cmp.Compare(a.newest, b.newest) })
 	found, err := db.readSizeRows(ctx, sizeQuery{services: summaries, from: from, textsFrom: leastRecent.newest})
 	if err != nil {
 		return nil, err
 	}
 	var lists []*changeList
 	for i, summary := range summaries {
-		cutoff := settledAt(summary.service, h.now)
-		old, recent := db.settledSizes.get(summary.service, cutoff), found[i].from(cutoff)
+		cutoff := sizesCutoff(summary.service, h.now)
+		old, recent := db.condensedSizes.get(summary.service, cutoff), found[i].from(cutoff)
 		// The newest row was read with its labels only if it arrived at textsFrom or later. That fails only for a copy made by
 		// supersedeFuture, which is dated after its arrival.
 		hasNewest := len(recent.allocations) > 0 && recent.allocations[len(recent.allocations)-1].arrived >= leastRecent.newest
@@ -196,7 +196,7 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []siz
 func (db *DB) completeSizes(ctx context.Context, h *histories, lists []*changeList, targetsFrom time.Time) error {
 	resized, lowered := selectLists(lists, (*changeList).hasNewChanges), selectLists(lists, (*changeList).hasOwnersScaleDown)
 	var reads errgroup.Group // Each of these writes other fields.
-	reads.Go(func() error { return db.describeNewest(ctx, lists) })
+	reads.Go(func() error { return db.readInheritedTexts(ctx, lists) })
 	reads.Go(func() error { return db.readTargets(ctx, h, resized, targetsFrom) })
 	reads.Go(func() error { return db.readRecommended(ctx, h, lowered) })
 	if err := reads.Wait(); err != nil {
@@ -222,7 +222,7 @@ func namesOf(lists []*changeList) []string {
 
 // readInheritedTexts handles the services whose newest size has no details of its own, and inherits older ones. Those were read without
 // their texts, such as the name of the workload, so it reads the texts.
-func (db *DB) describeNewest(ctx context.Context, lists []*changeList) error {
+func (db *DB) readInheritedTexts(ctx context.Context, lists []*changeList) error {
 	inheriting := map[string]allocation{}
 	for _, list := range lists {
 		if list.lastDetails.exist && list.lastDetails.description == nil {
@@ -240,7 +240,7 @@ func (db *DB) describeNewest(ctx context.Context, lists []*changeList) error {
 
 // readSizesSince reads the size that the services had at a time and the later ones, without their causes or the cache.
 func (db *DB) readSizesSince(ctx context.Context, services []string, begin, now time.Time) ([]*changeList, error) {
-	summaries, err := db.readSizeIndex(ctx, services, begin)
+	summaries, err := db.readSizeSummaries(ctx, services, begin)
 	if err != nil {
 		return nil, err
 	}
@@ -251,7 +251,7 @@ func (db *DB) readSizesSince(ctx context.Context, services []string, begin, now 
 			return nil, err
 		}
 		for i, summary := range part {
-			list := &changeList{sizeIndex: summary, now: now}
+			list := &changeList{sizeSummary: summary, now: now}
 			list.add(found[i], begin)
 			lists = append(lists, list)
 		}
@@ -270,7 +270,7 @@ func (r sizeRows) from(t time.Time) sizeRows {
 
 // checksumBefore returns the checksum of a service's old rows, by subtracting the recent rows from the checksum of all. It skips recent
 // rows that are newer than the summary, because the summary's checksum does not include them.
-func (summary sizeIndex) checksumBefore(recent sizeRows) uint64 {
+func (summary sizeSummary) checksumBefore(recent sizeRows) uint64 {
 	checksum := summary.checksum
 	for i := range recent.allocations {
 		if a := &recent.allocations[i]; a.since <= summary.newest {
@@ -282,14 +282,14 @@ func (summary sizeIndex) checksumBefore(recent sizeRows) uint64 {
 
 // changeList collects the changes of one service while they are read.
 type changeList struct {
-	sizeIndex
+	sizeSummary
 	now time.Time
 
 	changes  []recommender.Change
 	original recommender.Change // the owner's size from before the changes; see recommender.History.Original
 	releases []recommender.RunningReleases
 	// lastCached is the index of the last change from the cache, or 0. The changes after it still need their causes.
-	known int
+	lastCached int
 	// causes is the state of matching changes with targets, as it was after the last old change. The cache stores it.
 	causes  model.Causes
 	targets model.Targets // cleared by addCauses
@@ -333,8 +333,8 @@ func (l *changeList) toChange(a *allocation, all []details) recommender.Change {
 }
 
 // countOld returns how many of the changes are before sizesCutoff.
-func (l *changeList) settledCount() int {
-	cutoff := settledAt(l.service, l.now)
+func (l *changeList) countOld() int {
+	cutoff := sizesCutoff(l.service, l.now)
 	return sort.Search(len(l.changes), func(i int) bool { return !l.changes[i].Time.Before(cutoff) })
 }
 

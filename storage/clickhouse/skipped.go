@@ -64,7 +64,7 @@ func (db *DB) Skipped(ctx context.Context) ([]string, error) {
 	err := db.scan(ctx, sql, func() {
 		sentences = append(sentences, describeServices(example, int(count))+" in service_allocations "+allocationFaults[kind-1].text)
 	}, &kind, &count, &example)
-	if failure := db.unsuperseded.Load(); failure != nil && *failure != nil {
+	if failure := db.supersedeFailure.Load(); failure != nil && *failure != nil {
 		sentences = append(sentences, "sizes in service_allocations are dated in the future and hide those that are written after them, "+
 			"because the server cannot replace them: "+(*failure).Error())
 	}

@@ -28,7 +28,7 @@ const (
 	synced
 	// forbidsScaleDown marks the tables whose rows can forbid a scale-down, so that losing rows is dangerous. Usage is not among them,
 	// because the recommender sees a gap in the usage and stops scale-downs by itself. It cannot see a gap in these tables.
-	guarding
+	forbidsScaleDown
 	// firstShard tables are not spread over shards, so that a batch of recommendations is stored all or none.
 	firstShard
 	// required tables are those without which no OOM kill is answered. All others are optional.
@@ -44,7 +44,7 @@ const (
 	ingesters  = roleServer | rolePrometheus // report sizes and usage
 	evaluators = ingesters | roleReader      // call Histories
 
-	arrival = "toDateTime(arrived_at)"
+	arrivalSQL = "toDateTime(arrived_at)"
 )
 
 // droppedTable is created by migration 9, and migration 22 moves its rows into component_reports. It is dropped after the migrations.
@@ -58,18 +58,18 @@ var Tables = []Table{
 	{Name: "service_cpu_peaks", readers: evaluators, writers: ingesters, traits: holdsCPU | busy, expiresBy: "slot"},
 	{Name: "service_page_cache", readers: evaluators, writers: ingesters, traits: holdsMemory | synced, expiresBy: "hour"},
 
-	{Name: "recommendation_signals", readers: evaluators | roleClickHouse, traits: required | synced | guarding, expiresBy: arrival},
-	{Name: "service_trouble", readers: evaluators, traits: holdsAll | synced | guarding, expiresBy: arrival},
-	{Name: "service_settings", readers: evaluators, writers: ingesters, traits: holdsMemory | busy | synced | guarding, expiresBy: "toDateTime(reported_at)"},
+	{Name: "recommendation_signals", readers: evaluators | roleClickHouse, traits: required | synced | forbidsScaleDown, expiresBy: arrivalSQL},
+	{Name: "service_trouble", readers: evaluators, traits: holdsAll | synced | forbidsScaleDown, expiresBy: arrivalSQL},
+	{Name: "service_settings", readers: evaluators, writers: ingesters, traits: holdsMemory | busy | synced | forbidsScaleDown, expiresBy: "toDateTime(reported_at)"},
 	{Name: "service_setting_reports", readers: evaluators, traits: holdsMemory | busy | synced, expiresBy: "toDateTime(reported_at)"},
-	{Name: "service_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
-	{Name: "service_group_advice", readers: evaluators, writers: roleExternal, traits: synced | guarding, expiresBy: arrival},
+	{Name: "service_advice", readers: evaluators, writers: roleExternal, traits: synced | forbidsScaleDown, expiresBy: arrivalSQL},
+	{Name: "service_group_advice", readers: evaluators, writers: roleExternal, traits: synced | forbidsScaleDown, expiresBy: arrivalSQL},
 	{Name: "signal_discards", readers: evaluators, writers: roleServer, traits: holdsAll | synced},
 	{Name: "signal_discard_details", readers: evaluators, writers: roleServer, traits: holdsAll | synced},
 
-	{Name: "service_allocations", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | guarding},
-	{Name: "service_allocation_details", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | guarding},
-	{Name: "service_conflicts", readers: ingesters, writers: ingesters, traits: guarding},
+	{Name: "service_allocations", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | forbidsScaleDown},
+	{Name: "service_allocation_details", readers: evaluators, writers: ingesters | roleWriter, traits: required | busy | synced | forbidsScaleDown},
+	{Name: "service_conflicts", readers: ingesters, writers: ingesters, traits: forbidsScaleDown},
 
 	{Name: "service_recommendations", readers: roleServer, writers: roleServer, traits: required | busy | synced | firstShard},
 	{Name: "service_recommendation_history", readers: roleServer, traits: holdsAll | busy | firstShard, expiresBy: "written_at"},
@@ -78,7 +78,7 @@ var Tables = []Table{
 	{Name: adjustmentsTable, readers: evaluators, writers: roleServer, traits: busy | synced | firstShard, expiresBy: "written_at"},
 	{Name: "service_recommendation_groups", writers: roleServer, traits: firstShard, expiresBy: "written_at"},
 
-	{Name: overridesTable, readers: roleServer, writers: roleServer, traits: synced | guarding | firstShard, key: "id"},
+	{Name: overridesTable, readers: roleServer, writers: roleServer, traits: synced | forbidsScaleDown | firstShard, key: "id"},
 	{Name: "service_runs", readers: roleServer, writers: roleServer, traits: synced | firstShard, key: "schedule"},
 	{Name: "tenant_totals", readers: roleServer, writers: roleServer, traits: firstShard, expiresBy: "hour", key: "tenant"},
 	{Name: "node_reports", readers: roleServer, writers: ingesters, traits: firstShard, key: "source"},

@@ -39,7 +39,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 		list.addTo(&h)
 	}
 	present, err := db.readPresence(ctx, services, now)
-	err = cmp.Or(err, db.readDiscards(ctx, &h, present.discards), db.readOffers(ctx, &h, services))
+	err = cmp.Or(err, db.readDiscards(ctx, &h, present.discards), db.readTargetLimits(ctx, &h, services))
 	if err == nil && len(present.settings) > 0 {
 		err = db.readSettings(ctx, &h, nameList(services))
 	}
@@ -47,7 +47,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 		err = db.readAllSignals(ctx, &h, &present) // For a change without a stored cause, the signals show who has made it.
 	}
 	if err == nil {
-		err = db.checkCPUCauses(ctx, &h, h.selectServices(services, hasCPUTrouble))
+		err = db.checkCPUCauses(ctx, &h, h.selectServices(services, hasCPUIncident))
 	}
 	h.finish()
 	db.holdForTables(&h)
@@ -153,7 +153,7 @@ func (db *DB) readSignalsOf(ctx context.Context, service string, start, end time
 		WHERE service = %s AND ts BETWEEN fromUnixTimestamp64Milli(toInt64(%d)) AND fromUnixTimestamp64Milli(toInt64(%d)) AND memory_bytes < %d AND NOT %s
 		GROUP BY ts, replica, metric_name ORDER BY metric_name = '%s' DESC, %s, ts DESC LIMIT %d`, firstKnownLimit,
 		db.table("recommendation_signals"), quoteText(service), start.UnixMilli(), end.UnixMilli(), maxSignalValue,
-		discarded.condition(OnlySignals, inPeriod("ts")), model.MetricMemoryKill, isSurge, maxSignals)
+		discarded.condition(OnlySignals, inPeriod("ts")), model.MetricMemoryKill, isSurgeSQL, maxSignals)
 	var s Signal
 	err = db.scan(ctx, sql, func() {
 		s.Kill, s.Metric, s.Replica = s.Metric == model.MetricMemoryKill, model.ValidText(s.Metric, model.MaxNameLength), model.ValidText(s.Replica, model.MaxNameLength)
@@ -174,7 +174,7 @@ func compareSignals(a, b Signal) int {
 // addCPUAmounts sets CPUMillis in sorted signals, unless service_trouble cannot be read.
 func (db *DB) addCPUAmounts(ctx context.Context, service string, signals []Signal) error {
 	sql := fmt.Sprintf("SELECT ts, metric_name, replica, toInt64(round(1000 * value)) FROM %s WHERE service = %s AND %s AND ts BETWEEN toDateTime(%d) AND toDateTime(%d)",
-		db.table("service_trouble"), quoteText(service), isSurge, signals[0].Time.Unix(), signals[len(signals)-1].Time.Unix()+1)
+		db.table("service_trouble"), quoteText(service), isSurgeSQL, signals[0].Time.Unix(), signals[len(signals)-1].Time.Unix()+1)
 	var s Signal
 	return db.tolerateRead(&histories{}, "service_trouble", db.scan(ctx, sql, func() {
 		if i, ok := slices.BinarySearchFunc(signals, s, compareSignals); ok {

@@ -68,7 +68,7 @@ func (db *DB) readUsage(ctx context.Context, h *histories, services []string) er
 	since, builders := h.now.Add(-recommender.Window).Unix(), make([]*usageBuilder, len(services))
 	sql := fmt.Sprintf(`%s, toUnixTimestamp(slot), cpu_replicas, cpu_millis, cpu_total_millis, cpu_throttled_seconds, memory_replicas, memory_bytes,
 			samples, _block_number
-		FROM %s WHERE service IN names AND slot >= toDateTime(%d)`, selectPlace(services), db.table("service_usage"), since)
+		FROM %s WHERE service IN names AND slot >= toDateTime(%d)`, selectPosition(services), db.table("service_usage"), since)
 	err := db.query(ctx, sql, func(i int) {
 		if builders[position[i]] == nil {
 			builders[position[i]] = newUsageBuilder(since)

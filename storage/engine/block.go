@@ -79,7 +79,7 @@ func (r *reader) column(t proto.ColumnType, rows int) {
 	case proto.ColumnTypeString:
 		for i := 0; i < rows && r.err == nil; i++ {
 			if r.pos == len(r.data) {
-				r.fill(min(rows-i, step)) // Each remaining string has at least one byte, so this much can be read at once.
+				r.fill(min(rows-i, growStep)) // Each remaining string has at least one byte, so this much can be read at once.
 			}
 			r.take(r.number())
 		}
@@ -193,7 +193,7 @@ func width(t proto.ColumnType) int {
 		return 32
 	case "FixedString":
 		n, _ := strconv.Atoi(string(t.Elem()))
-		return min(max(n, 0), step)
+		return min(max(n, 0), growStep)
 	case "Decimal":
 		digits, _, _ := strings.Cut(string(t.Elem()), ",")
 		n, _ := strconv.Atoi(digits)

@@ -36,9 +36,9 @@ type conn struct {
 
 // serve serves a client until it disconnects or violates the protocol.
 func (s *Server) serve(client net.Conn) {
-	c := &conn{server: s, net: client, packets: make(chan packet), gaveUp: make(chan struct{}, 1), tag: fmt.Sprint("connection ", s.connection.Add(1))}
+	c := &conn{server: s, net: client, packets: make(chan packet), gaveUp: make(chan struct{}, 1), tag: fmt.Sprint("connection ", s.lastConnectionID.Add(1))}
 	if !s.connections.TryAcquire(1) {
-		c.refuse(newException(proto.ErrTooManySimultaneousQueries, fmt.Sprintf("The limit of %d connections is reached", maxConnections)))
+		c.sendFinalError(newException(proto.ErrTooManySimultaneousQueries, fmt.Sprintf("The limit of %d connections is reached", maxConnections)))
 		return
 	}
 	defer s.connections.Release(1)
@@ -51,14 +51,14 @@ func (s *Server) serve(client net.Conn) {
 	}()
 	err := c.greet(in)
 	if err != nil {
-		c.refuse(err)
+		c.sendFinalError(err)
 		return
 	}
 	c.compressor = compress.NewWriter(compress.LevelZero, compress.LZ4)
 	go c.read(in)
 	for p := range c.packets {
 		if err := c.answer(p); err != nil {
-			c.refuse(err)
+			c.sendFinalError(err)
 			break
 		}
 	}
@@ -90,9 +90,9 @@ func (c *conn) greet(in *packetReader) error {
 	if err != nil {
 		return err
 	}
-	if hello.ProtocolVersion < revision {
+	if hello.ProtocolVersion < protocolRevision {
 		return newException(proto.ErrNotImplemented, fmt.Sprintf("The client is too old: it has protocol revision %d, and %d is needed. "+
-			"Use `tidemark sql`, or at least clickhouse-client 22.9 or Python's clickhouse-driver 0.2.7", hello.ProtocolVersion, revision))
+			"Use `tidemark sql`, or at least clickhouse-client 22.9 or Python's clickhouse-driver 0.2.7", hello.ProtocolVersion, protocolRevision))
 	}
 	password, err := c.server.config.Password()
 	if err != nil || hello.User != c.server.config.User || subtle.ConstantTimeCompare([]byte(hello.Password), []byte(password)) == 0 {
@@ -101,7 +101,7 @@ func (c *conn) greet(in *packetReader) error {
 			"where the commands of the same user find it with --data DIR.")
 	}
 	c.database = cmp.Or(hello.Database, "default")
-	c.server.hello.EncodeAware(&c.out, revision)
+	c.server.hello.EncodeAware(&c.out, protocolRevision)
 	if err := c.flush(); err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (c *conn) answer(p packet) error {
 }
 
 // sendFinalError tells the client why the connection ends, if the error is an exception or a malformed packet.
-func (c *conn) refuse(err error) {
+func (c *conn) sendFinalError(err error) {
 	failure, ok := errors.AsType[*exception](err)
 	if errors.Is(err, errMalformed) {
 		failure, ok = newException(proto.ErrUnexpectedPacketFromClient, err.Error()), true
@@ -186,7 +186,7 @@ func (c *conn) refuse(err error) {
 
 func (c *conn) encodeException(e *exception) {
 	proto.ServerCodeException.Encode(&c.out)
-	(*proto.Exception)(e).EncodeAware(&c.out, revision)
+	(*proto.Exception)(e).EncodeAware(&c.out, protocolRevision)
 }
 
 func (c *conn) flush() error {

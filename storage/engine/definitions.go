@@ -23,7 +23,7 @@ var (
 
 // checkDiskSpace refuses a statement that matches definingStatement if its file may not fit on the disk. The engine would ignore the failed
 // write, and put an empty file in place of the good one. With an empty definition, it does not start again.
-func (s *Server) checkRoom(sql string) error {
+func (s *Server) checkDiskSpace(sql string) error {
 	if !definingStatement.MatchString(sql) || freeingClause.MatchString(sql) {
 		return nil
 	}

@@ -15,22 +15,22 @@ var clientFiles = [][]string{{"INTO", "OUTFILE"}, {"FROM", "INFILE"}}
 
 // sandboxOnlyTokens are features that need no grant, so that only the sandbox stops them. They are refused where the sandbox is incomplete.
 // That catches only their plain forms: SQL in a computed string is not detected.
-var ungranted = [][]string{{"FILE", "("}, {"DISK", "("}, {"EMBEDDEDROCKSDB"}, {"HASCOLUMNINTABLE"}, {`\`}}
+var sandboxOnlyTokens = [][]string{{"FILE", "("}, {"DISK", "("}, {"EMBEDDEDROCKSDB"}, {"HASCOLUMNINTABLE"}, {`\`}}
 
 // checkStatement refuses what grants cannot forbid.
 func (s *Server) checkStatement(sql string) error {
-	if err := s.refuse(sql, clientFiles, "INTO OUTFILE and FROM INFILE are disabled: read and write files in the client"); err != nil {
+	if err := s.refuseTokens(sql, clientFiles, "INTO OUTFILE and FROM INFILE are disabled: read and write files in the client"); err != nil {
 		return err
 	}
 	if s.engine.unconfined() == nil {
 		return nil
 	}
-	return s.refuse(sql, ungranted, "file(), disk(), hasColumnInTable(), EmbeddedRocksDB and backslash commands are disabled")
+	return s.refuseTokens(sql, sandboxOnlyTokens, "file(), disk(), hasColumnInTable(), EmbeddedRocksDB and backslash commands are disabled")
 }
 
 // refuseTokens returns an exception with the message if a statement contains one of the sequences of tokens. It uses the engine's lexer, so
 // that the same words in a string or a comment do not count.
-func (s *Server) refuse(sql string, sequences [][]string, message string) error {
+func (s *Server) refuseTokens(sql string, sequences [][]string, message string) error {
 	upper := strings.ToUpper(sql)
 	var conditions []string
 	for _, tokens := range sequences {

@@ -13,7 +13,7 @@ import (
 
 // protocolRevision is the version of the protocol that the server speaks. Both of ClickHouse's Go clients use it, and newer clients can
 // fall back to it.
-const revision = int(proto.FeatureServerQueryTimeInProgress)
+const protocolRevision = int(proto.FeatureServerQueryTimeInProgress)
 
 // clientScalar is the code of a packet with the value of a scalar, which another server sends with a distributed query.
 const clientScalar proto.ClientCode = 7

@@ -45,7 +45,7 @@ var (
 
 // trimStatement removes two clauses from the end of a statement. FORMAT goes because the client formats the result itself. SYNC, which
 // waits until dropped data is deleted, goes because the embedded engine would wait for ever.
-func prepare(sql string) string {
+func trimStatement(sql string) string {
 	clause := formatClause
 	if dropStatement.MatchString(sql) {
 		clause = syncClause
@@ -76,10 +76,10 @@ func (c *conn) run(q query) error {
 	if insert := insertStatement.FindStringSubmatch(q.text); insert != nil {
 		return c.insert(insert[1], insert[2], insert[3])
 	}
-	sql := prepare(q.text)
+	sql := trimStatement(q.text)
 	isSelect := selectStatement.MatchString(sql)
 	if !isSelect {
-		if err := c.server.checkRoom(sql); err != nil {
+		if err := c.server.checkDiskSpace(sql); err != nil {
 			return err
 		}
 		defer c.server.changes.Add(1)
@@ -101,7 +101,7 @@ func (c *conn) run(q query) error {
 			return err
 		}
 	}
-	sent.EncodeAware(&c.out, revision)
+	sent.EncodeAware(&c.out, protocolRevision)
 	proto.ServerCodeEndOfStream.Encode(&c.out)
 	return nil
 }
@@ -227,7 +227,7 @@ func (c *conn) receive(p packet, rows io.Writer) error {
 
 func (c *conn) encodeProgress(p proto.Progress) {
 	proto.ServerCodeProgress.Encode(&c.out)
-	p.EncodeAware(&c.out, revision)
+	p.EncodeAware(&c.out, protocolRevision)
 }
 
 // header returns a block that has the columns of a SELECT and no rows.

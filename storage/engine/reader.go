@@ -20,7 +20,7 @@ type reader struct {
 }
 
 // growStep is how many bytes are read at a time. It limits how much is allocated for bytes that a client has only announced.
-const step = 1 << 20
+const growStep = 1 << 20
 
 var errMalformed = errors.New("malformed packet")
 
@@ -33,7 +33,7 @@ func (r *reader) take(n int) []byte {
 		r.err = tooLarge(r.limit)
 	}
 	for r.err == nil && len(r.data)-r.pos < n {
-		r.fill(min(n-(len(r.data)-r.pos), step))
+		r.fill(min(n-(len(r.data)-r.pos), growStep))
 	}
 	if r.err != nil {
 		return nil

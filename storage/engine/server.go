@@ -48,15 +48,15 @@ type Config struct {
 
 // Server is a ClickHouse server. A process can open only one, once.
 type Server struct {
-	config Config
-	engine *engine
-	hello  proto.ServerHello
-	remove string // the directory to remove at the end, if Config.Directory was empty
+	config       Config
+	engine       *engine
+	hello        proto.ServerHello
+	temporaryDir string // the directory to remove at the end, if Config.Directory was empty
 
-	admin      *session // cancels queries, and keeps the engine alive when no client is there
-	adminMu    sync.Mutex
-	connection atomic.Uint64 // the number of the newest connection
-	changes    atomic.Uint64 // counts the statements that may have changed a table
+	admin            *session // cancels queries, and keeps the engine alive when no client is there
+	adminMu          sync.Mutex
+	lastConnectionID atomic.Uint64 // the number of the newest connection
+	changes          atomic.Uint64 // counts the statements that may have changed a table
 
 	connections, buffers *semaphore.Weighted
 	opening              chan struct{} // has a value while a connection opens its session
@@ -81,10 +81,10 @@ func Open(config Config) (*Server, error) {
 		connections: semaphore.NewWeighted(maxConnections), buffers: semaphore.NewWeighted(maxBufferBytes),
 	}
 	if config.Directory == "" {
-		if s.remove, err = os.MkdirTemp("", "tidemark-clickhouse-"); err != nil {
+		if s.temporaryDir, err = os.MkdirTemp("", "tidemark-clickhouse-"); err != nil {
 			return nil, err
 		}
-		s.config.Directory = s.remove
+		s.config.Directory = s.temporaryDir
 	}
 	if err := s.start(library); err != nil {
 		return nil, errors.Join(err, s.stop())
@@ -119,7 +119,7 @@ func (s *Server) start(library string) error {
 	if err := removeDropped(directory); err != nil {
 		return err
 	}
-	s.hello = proto.ServerHello{Name: "ClickHouse", DisplayName: "chDB", Revision: revision, Timezone: "UTC"}
+	s.hello = proto.ServerHello{Name: "ClickHouse", DisplayName: "chDB", Revision: protocolRevision, Timezone: "UTC"}
 	_, err = fmt.Sscanf(version, "%d.%d.%d", &s.hello.Major, &s.hello.Minor, &s.hello.Patch)
 	return err
 }
@@ -132,7 +132,7 @@ func (s *Server) stop() error {
 	if s.engine != nil {
 		s.engine.close()
 	}
-	return os.RemoveAll(s.remove)
+	return os.RemoveAll(s.temporaryDir)
 }
 
 // makePrivate creates a directory that only its owner can enter, or restricts an existing one.

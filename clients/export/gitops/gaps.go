@@ -73,12 +73,12 @@ func (l *level) addGap(gap, details string, paths ...string) {
 
 // filterPatch returns the documents of a patch that Kustomize is to apply. Those that may be for an object in a gap are recorded in
 // l.unstaged.
-func (l *level) keepOnStage(documents []*yaml.Node, target *types.Selector) (kept []*yaml.Node) {
+func (l *level) filterPatch(documents []*yaml.Node, target *types.Selector) (kept []*yaml.Node) {
 	for _, document := range documents {
 		o := patchObject(TreeOf(document), target)
 		isStaged := IsCRD(document) || !l.scope.mayLack(o.Kind, o.Name)
 		if l.scope.hasGaps && !isStaged {
-			l.offStage = append(l.offStage, o)
+			l.unstaged = append(l.unstaged, o)
 		}
 		if target != nil || !l.scope.hasGaps || isStaged { // A target need not match anything.
 			kept = append(kept, document)
@@ -110,11 +110,11 @@ const (
 // addStandIn adds a dummy object, the "stand-in", to a kustomization that has unstaged releases or patches. Kustomize gives it the
 // namespace, the prefix and the suffix that those would get, and resolveStandIn then copies these to them.
 func (l *level) addStandIn(_, to *types.Kustomization) error {
-	if len(l.offStage) == 0 {
+	if len(l.unstaged) == 0 {
 		return nil
 	}
 	kind := fmt.Sprint("StandIn", len(l.standIns))
-	l.standIns[kind] = l.offStage
+	l.standIns[kind] = l.unstaged
 	name, err := l.write(l.file, fmt.Appendf(nil, "apiVersion: %s/v1\nkind: %s\nmetadata:\n  name: %s\n", standInGroup, kind, standInName))
 	to.Resources = append(to.Resources, name)
 	return err

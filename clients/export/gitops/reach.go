@@ -126,7 +126,7 @@ func (o *Object) IsListedWith(other *Object) bool {
 	// The clusters of two installations have the same name, and nothing but the paths and the names of the parents tells them apart.
 	areTogether := isWithin(a.start, path.Dir(b.start)) || isWithin(b.start, path.Dir(a.start))
 	haveOneName := a.Deployer != nil && b.Deployer != nil && a.Deployer.Name == b.Deployer.Name
-	return areTogether && !haveOneName && a.HasStageOf(b)
+	return areTogether && !haveOneName && a.MentionsSameEnvironments(b)
 }
 
 func (r *Root) isSameApplication(other *Root) bool {
@@ -134,7 +134,7 @@ func (r *Root) isSameApplication(other *Root) bool {
 }
 
 // MentionsSameEnvironments reports whether the names of two roots contain the same of the usual words for environments, such as prod.
-func (r *Root) HasStageOf(other *Root) bool {
+func (r *Root) MentionsSameEnvironments(other *Root) bool {
 	return !slices.ContainsFunc([]string{"prod", "prd", "live", "stag", "stg", "test", "dev", "qa", "uat"}, func(word string) bool {
 		return strings.Contains(r.String()+r.Cluster, word) != strings.Contains(other.String()+other.Cluster, word)
 	})

@@ -66,7 +66,7 @@ type level struct {
 	directory, staged string
 	file              string // for messages
 	scope             *scope
-	offStage          []Object // what Kustomize is not given: its Helm releases, and its patches for objects in gaps
+	unstaged          []Object // what Kustomize is not given: its Helm releases, and its patches for objects in gaps
 }
 
 // addRoot adds the directory that is to be built, and returns its kustomization.

@@ -99,7 +99,7 @@ func (l *level) addInstallation(in *installation, to *types.Kustomization) error
 	l.problems = append(l.problems, in.problems...)
 	for _, release := range in.releases {
 		release.installation = id
-		l.offStage = append(l.offStage, release)
+		l.unstaged = append(l.unstaged, release)
 	}
 	var trees []any
 	for _, o := range in.objects {

@@ -61,7 +61,7 @@ func (l *level) readPatch(patch types.Patch) (string, error) {
 	if err := l.count(file); err != nil {
 		return "", err
 	}
-	kept := l.keepOnStage(file.Documents, patch.Target)
+	kept := l.filterPatch(file.Documents, patch.Target)
 	if len(kept) == len(file.Documents) {
 		return strings.TrimSpace(file.Text()), nil
 	}

@@ -62,13 +62,13 @@ func releaseNames(fleet []Entry) map[string][]string {
 
 // chartUsers records which releases may get the defaults of the charts in a repository.
 type chartUsers struct {
-	byFile    map[string]int  // for each file, how many releases have it among their defaults
-	published map[string]bool // the charts that a release takes from a registry
-	strays    func() []Entry  // the services that the repository does not deploy
+	byFile     map[string]int  // for each file, how many releases have it among their defaults
+	published  map[string]bool // the charts that a release takes from a registry
+	undeployed func() []Entry  // the services that the repository does not deploy
 }
 
 func newChartUsers(rendering *gitops.Rendering, undeployed func() []Entry) chartUsers {
-	users := chartUsers{byFile: map[string]int{}, published: map[string]bool{}, strays: undeployed}
+	users := chartUsers{byFile: map[string]int{}, published: map[string]bool{}, undeployed: undeployed}
 	for _, o := range rendering.Objects {
 		if o.Release == nil || o.IsIncluded || isPart(o) {
 			continue
@@ -85,12 +85,12 @@ func newChartUsers(rendering *gitops.Rendering, undeployed func() []Entry) chart
 
 // mayHaveUnknownRelease reports whether the chart of a service seems to have another release, which is not in the rendering. The signs are
 // a script that installs the chart, or a similar workload in the cluster that the repository does not deploy.
-func (f *planner) hasStrayRelease(e Entry, release *gitops.Release) bool {
+func (f *editFinder) mayHaveUnknownRelease(e Entry, release *gitops.Release) bool {
 	if !release.IsAssumed && f.repository.MayInstallByScript(release.Directory) {
 		return true
 	}
 	chart := release.Chart
-	return slices.ContainsFunc(f.charts.strays(), func(service Entry) bool {
+	return slices.ContainsFunc(f.charts.undeployed(), func(service Entry) bool {
 		own, other := e.GetWorkload(), service.GetWorkload()
 		if service.GetService() == e.GetService() {
 			return false
@@ -109,7 +109,7 @@ func hasWord(name, word string) bool {
 
 // checkDefaults returns an obstacle if an edit of a file may reach other releases of a chart. A chart's own files may be edited only if the
 // chart has a single release, whose values are kept in those files.
-func (f *planner) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle {
+func (f *editFinder) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle {
 	if f.charts.byFile[s.path] == 0 {
 		return f.checkCommonValues(e, o, s)
 	}
@@ -133,20 +133,20 @@ func (f *planner) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle 
 
 // checkCommonValues returns an obstacle if a file is one of a release's earlier files of values, and the chart seems to have an unknown
 // release too. In a list such as common.yaml, prod.yaml, the unknown release may get every file but the last.
-func (f *planner) checkCommonValues(e Entry, o *gitops.Object, s *source) *obstacle {
+func (f *editFinder) checkCommonValues(e Entry, o *gitops.Object, s *source) *obstacle {
 	if o.MadeBy == nil {
 		return nil
 	}
 	release := o.MadeBy.Release
 	earlier := release.ValuesFiles[:max(0, len(release.ValuesFiles)-1)]
-	if !slices.Contains(earlier, s.path) || !f.hasStrayRelease(e, release) {
+	if !slices.Contains(earlier, s.path) || !f.mayHaveUnknownRelease(e, release) {
 		return nil
 	}
 	return &obstacle{cause: causeShared, why: s.path + " may also serve a release that the repository does not install", remedy: markIt}
 }
 
 // ownsDefaults reports whether a release is the only user of a file with a chart's defaults, so that its size may be written there.
-func (f *planner) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
+func (f *editFinder) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
 	release := o.Release
 	if f.charts.byFile[s.path] > 1 || f.charts.published[release.Chart] {
 		return false
@@ -160,10 +160,10 @@ func (f *planner) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
 	if strings.HasSuffix(s.path, "values.yaml") && f.hasOwnValues(o) {
 		return false
 	}
-	return !f.hasStrayRelease(e, release)
+	return !f.mayHaveUnknownRelease(e, release)
 }
 
-func (f *planner) hasOwnValues(release *gitops.Object) bool {
+func (f *editFinder) hasOwnValues(release *gitops.Object) bool {
 	return slices.ContainsFunc(f.layersOf(release), func(d *document) bool {
 		return d.missingKeys == nil && !slices.Contains(release.Release.Defaults, d.source.path)
 	})
@@ -172,15 +172,15 @@ func (f *planner) hasOwnValues(release *gitops.Object) bool {
 // layersOf returns the documents of values that only this release gets, the best place for a size first. Its files of values come first, in
 // reverse order, because Helm lets the last one win. Inline values and all others follow. Files for secrets or image tags come last, since
 // nobody looks for a size there, and a pipeline may overwrite them.
-func (f *planner) layersOf(release *gitops.Object) []*document {
-	isOther := func(dest landing) bool {
+func (f *editFinder) layersOf(release *gitops.Object) []*document {
+	isOther := func(dest destination) bool {
 		isSame := dest.object == release || slices.Contains(release.Releases(), dest.object) || dest.object.MadeBy == release
 		if f.isCopy[dest.object] || f.isCopy[dest.object.MadeBy] {
 			return false
 		}
 		return !isSame && dest.object.Release != nil && !dest.object.IsIncluded
 	}
-	layers := slices.DeleteFunc(f.documentsOf(release), func(d *document) bool { return slices.ContainsFunc(d.landings, isOther) })
+	layers := slices.DeleteFunc(f.documentsOf(release), func(d *document) bool { return slices.ContainsFunc(d.destinations, isOther) })
 	rank := func(d *document) int {
 		if isForOtherValues(d.source.path, release) {
 			return -2
@@ -209,7 +209,7 @@ func (d *document) editOfValue(values any, w write) (edit, bool) {
 }
 
 // editsInValues returns the edits that make some writes in the values of a release, once for each layer that can take them.
-func (f *planner) editsInValues(u *update, o, release *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
+func (f *editFinder) editsInValues(u *update, o, release *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
 	for _, d := range f.layersOf(release) {
 		var edits []edit
 		for _, w := range writes {
@@ -232,7 +232,7 @@ func (f *planner) editsInValues(u *update, o, release *gitops.Object, writes []w
 
 // overrides returns the ways to change some amounts of a rendered object by editing Helm values. Those may be the values of the object's
 // own release, or of a release that deploys that release.
-func (f *planner) overrides(u *update, o *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
+func (f *editFinder) overrides(u *update, o *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
 	for _, release := range o.Releases() {
 		var inValues []write
 		for _, w := range writes {
@@ -249,9 +249,9 @@ func (f *planner) overrides(u *update, o *gitops.Object, writes []write) (choice
 }
 
 // valueFor returns the path in the values of a release that sets an amount of an object and nothing else, or nil.
-func (f *planner) valueFor(u *update, o, release *gitops.Object, w write) path {
+func (f *editFinder) valueFor(u *update, o, release *gitops.Object, w write) path {
 	if s := f.siteAt(o, w.path); s != nil {
-		if slices.ContainsFunc(f.others(s.landings, u, o, w.value), func(dest landing) bool { return dest.isOf(release) }) {
+		if slices.ContainsFunc(f.others(s.destinations, u, o, w.value), func(dest destination) bool { return dest.isOf(release) }) {
 			return nil
 		}
 		return s.pathIn(release)
@@ -272,14 +272,14 @@ func (f *planner) valueFor(u *update, o, release *gitops.Object, w write) path {
 var amountPaths = []path{{"requests", "cpu"}, {"requests", "memory"}, {"limits", "cpu"}, {"limits", "memory"}}
 
 // isOf reports whether a destination is in an object that is made from the values of a release.
-func (dest landing) isOf(release *gitops.Object) bool {
+func (dest destination) isOf(release *gitops.Object) bool {
 	return slices.Contains(dest.object.Releases(), release)
 }
 
 // pathIn returns the path at which the amount of a site appears in the merged values of a release, or nil. Subcharts get copies of global
 // values, so the shortest path counts.
 func (s *site) pathIn(release *gitops.Object) (shortest path) {
-	for _, dest := range s.landings {
+	for _, dest := range s.destinations {
 		if dest.object == release && (shortest == nil || len(dest.path) < len(shortest)) {
 			shortest = dest.path
 		}
@@ -290,7 +290,7 @@ func (s *site) pathIn(release *gitops.Object) (shortest path) {
 // trials returns guesses: edits that put the whole size into a block of values, such as worker.resources, that is empty or missing. The
 // trace cannot show whether the chart reads such a block, because the block has no amount to follow. Charts often prefer it to a block that
 // several workloads share. Only the proof, which renders the chart with the edits, shows whether this chart does.
-func (f *planner) trials(u *update, o *gitops.Object) (choices [][]edit, why *obstacle) {
+func (f *editFinder) trials(u *update, o *gitops.Object) (choices [][]edit, why *obstacle) {
 	if o.MadeBy == nil || o.Release != nil || u.replicas != nil {
 		return nil, nil
 	}
@@ -313,7 +313,7 @@ func (f *planner) trials(u *update, o *gitops.Object) (choices [][]edit, why *ob
 }
 
 // blocksToTry returns a few blocks in the values of an object's release, those first whose keys are most like the service's names.
-func (f *planner) blocksToTry(u *update, o *gitops.Object) []path {
+func (f *editFinder) blocksToTry(u *update, o *gitops.Object) []path {
 	const mostTrials = 4
 	values, names := o.MadeBy.Tree, namingOf(u.entry, o.MadeBy)
 	present, _ := resourcesAt(u.tree, u.block)
@@ -355,13 +355,13 @@ func (f *planner) blocksToTry(u *update, o *gitops.Object) []path {
 
 // isRepeatedDefault reports whether a block of values is one of several copies of a chart's default, as when a subchart has two aliases.
 // The trace cannot tell the copies apart, but each can be overridden by itself.
-func (f *planner) isRepeatedDefault(release *gitops.Object, block path) bool {
+func (f *editFinder) isRepeatedDefault(release *gitops.Object, block path) bool {
 	return slices.ContainsFunc(amountPaths, func(amount path) bool {
 		s := f.siteAt(release, block.with(amount...))
 		if s == nil || !slices.Contains(release.Release.Defaults, s.source.path) {
 			return false
 		}
-		return slices.ContainsFunc(s.landings, func(dest landing) bool { return dest.object == release && !dest.path.hasPrefix(block) })
+		return slices.ContainsFunc(s.destinations, func(dest destination) bool { return dest.object == release && !dest.path.hasPrefix(block) })
 	})
 }
 

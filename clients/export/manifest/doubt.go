@@ -23,7 +23,7 @@ func unproven(why, remedy string) *obstacle {
 const orMarkIt = "make the edit by hand; or, to have it written, " + markIt
 
 // withoutDoubtful returns the edit sets that pass the checks of this file. If none does, it returns why the best one fails.
-func (m *matcher) withoutDoubtful(e Entry, c match, sets []plan) (kept []plan, first *obstacle) {
+func (m *matcher) withoutDoubtful(e Entry, c match, sets []editSet) (kept []editSet, first *obstacle) {
 	for _, set := range sets {
 		var files []string
 		for _, edit := range set.edits {
@@ -112,7 +112,7 @@ func (e Entry) changingOf(r kube.Resources) kube.Resources {
 }
 
 // describeEdit says what an edit set would write, and where.
-func (set plan) describeEdit() string {
+func (set editSet) describeEdit() string {
 	var changes []string
 	for _, r := range size.Resources {
 		for _, amount := range set.amounts[r] {

@@ -22,7 +22,7 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 			m.findBlock(e, &found[i])
 		}
 	}
-	found = prefer(found, func(c match) bool { return !m.sharesOnlyItsName(e, c) && !isStrayPatch(c) })
+	found = prefer(found, func(c match) bool { return !m.sharesOnlyItsName(e, c) && !isUnusedPatch(c) })
 	found = prefer(found, func(c match) bool { return !m.isOutranked(e, c, found) })
 	name := m.environmentOf(e)
 	if name != e.GetWorkload().GetCluster() {
@@ -30,12 +30,12 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 	}
 	all := prefer(found, func(c match) bool { return c.object.Root.IsOf(name) })
 	found = slices.DeleteFunc(slices.Clone(all), func(c match) bool {
-		return slices.ContainsFunc(all, func(other match) bool { return m.standing(e, other.object) > m.standing(e, c.object) })
+		return slices.ContainsFunc(all, func(other match) bool { return m.deploymentRank(e, other.object) > m.deploymentRank(e, c.object) })
 	})
 	// The rest are deployed alike, so only what they have in common with the workload tells them apart.
 	for _, fits := range []func(*gitops.Object) bool{
 		func(o *gitops.Object) bool { return o.Namespace != "" },
-		func(o *gitops.Object) bool { return o.Release == nil || isUnrenderedTwin(o, found) },
+		func(o *gitops.Object) bool { return o.Release == nil || hasNameOfRenderedRelease(o, found) },
 		func(o *gitops.Object) bool { return hasLabelsOf(e, o) },
 		func(o *gitops.Object) bool { return o.Root.IsOf(e.GetWorkload().GetCluster()) },
 		func(o *gitops.Object) bool { return o.Root.StartsIn(name) },
@@ -45,7 +45,7 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 	} {
 		found = prefer(found, func(c match) bool { return fits(c.object) })
 	}
-	return slices.Concat(found, m.assumedRivals(e, found, all))
+	return slices.Concat(found, m.assumedAlternatives(e, found, all))
 }
 
 // environmentOf returns the name that the user has given to the cluster of a service with --environment, or else the cluster's own name.
@@ -76,7 +76,7 @@ func (m *matcher) isOutranked(e Entry, c match, found []match) bool {
 }
 
 // deploymentRank says how certain it is that an object is deployed, from 0 for a guess to 4.
-func (m *matcher) standing(e Entry, o *gitops.Object) int {
+func (m *matcher) deploymentRank(e Entry, o *gitops.Object) int {
 	switch {
 	case isAssumed(o):
 		return 0
@@ -117,7 +117,7 @@ func (m *matcher) areCopies(a, b *gitops.Object) bool {
 	switch {
 	case a.IsListedWith(b):
 		return true
-	case a.Root == b.Root, !a.Root.HasStageOf(b.Root):
+	case a.Root == b.Root, !a.Root.MentionsSameEnvironments(b.Root):
 		return false // A directory that the user names may have all environments.
 	case a.Root.IsOf(m.Environment) && b.Root.IsOf(m.Environment):
 		return true
@@ -137,7 +137,7 @@ func locationOf(e Entry) location {
 // assumedAlternatives returns the assumed releases that the workload may be from, although the repository installs a release like it. For
 // example, Flux may install a chart for staging, while a script installs it with values-prod.yaml into the same namespace of another
 // cluster.
-func (m *matcher) assumedRivals(e Entry, best, all []match) (others []match) {
+func (m *matcher) assumedAlternatives(e Entry, best, all []match) (others []match) {
 	if len(best) != 1 || isAssumed(best[0].object) || releaseOf(best[0].object) == nil {
 		return nil
 	}
@@ -160,7 +160,7 @@ func (m *matcher) assumedRivals(e Entry, best, all []match) (others []match) {
 
 // hasNameOfRenderedRelease reports whether a release that is not rendered has the same name as a rendered one among the candidates. It then
 // probably makes the same workloads.
-func isUnrenderedTwin(o *gitops.Object, found []match) bool {
+func hasNameOfRenderedRelease(o *gitops.Object, found []match) bool {
 	return !isPart(o) && slices.ContainsFunc(found, func(other match) bool {
 		return other.object.Release == nil && other.object.MadeBy != nil && other.object.MadeBy.Name == o.Name
 	})

@@ -104,9 +104,9 @@ func (k Kustomize) locate(e Entry) (target, addSize, error) {
 		if len(containers) == 0 && e.mainContainer != "" && e.mainContainer != w.GetContainer() {
 			containers = append(containers, map[string]any{"name": e.mainContainer}) // The first container is the default of kubectl.
 		}
-		set(patch, append(containers, map[string]any{"name": w.GetContainer(), "resources": e.resources()}), path...)
+		setInPatch(patch, append(containers, map[string]any{"name": w.GetContainer(), "resources": e.resources()}), path...)
 		if kind.hasReplicas && (e.changesReplicas() || k.AllReplicas && e.GetSizesReplicas()) {
-			set(patch, e.Requests.Replicas, "spec", "replicas")
+			setInPatch(patch, e.Requests.Replicas, "spec", "replicas")
 		}
 		return nil
 	}, nil
@@ -124,7 +124,7 @@ func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name
 	}
 	return func(patch map[string]any) []string {
 		for list, amounts := range e.resources() { // The field may have other keys, as that of a TidbCluster does.
-			set(patch, amounts, append(keys[:len(keys):len(keys)], list)...)
+			setInPatch(patch, amounts, append(keys[:len(keys):len(keys)], list)...)
 		}
 		if e.changesReplicas() {
 			return []string{"  the replicas are left out, as the operator may move or delete data for them"}
@@ -133,7 +133,7 @@ func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name
 	}, nil
 }
 
-// set puts a value into a patch. That cannot fail, as all fields on the way are maps that set has made.
-func set(patch map[string]any, value any, path ...string) {
+// setInPatch puts a value into a patch. That cannot fail, as all fields on the way are maps that set has made.
+func setInPatch(patch map[string]any, value any, path ...string) {
 	_ = unstructured.SetNestedField(patch, value, path...)
 }

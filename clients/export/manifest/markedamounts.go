@@ -63,7 +63,7 @@ func lacksUnit(text string, r size.Resource, present int64) bool {
 
 // editSetForAmounts returns the edits of the marked amounts of a service. An amount without a marker is assumed to stay as it is in the
 // cluster.
-func planAmounts(marked []marker, e Entry, options updateOptions) (plan, *obstacle) {
+func editSetForAmounts(marked []marker, e Entry, options updateOptions) (editSet, *obstacle) {
 	block := map[string]any{"requests": map[string]any{}, "limits": map[string]any{}} // as if the amounts had the usual layout
 	wanted, current := e, e.Unchanged()
 	markerOf := map[string]marker{}
@@ -81,7 +81,7 @@ func planAmounts(marked []marker, e Entry, options updateOptions) (plan, *obstac
 		if m, ok := markerOf[amount.String()]; ok {
 			text = m.value.Value
 			if lacksUnit(text, r, present(r)) {
-				return plan{}, &obstacle{why: fmt.Sprintf("%s has %.40q, which the chart must give a unit", m, text), remedy: "change it by hand"}
+				return editSet{}, &obstacle{why: fmt.Sprintf("%s has %.40q, which the chart must give a unit", m, text), remedy: "change it by hand"}
 			}
 		} else {
 			next(r, present(r))
@@ -91,14 +91,14 @@ func planAmounts(marked []marker, e Entry, options updateOptions) (plan, *obstac
 	unmarked := &obstacle{why: "an amount that should change has no marker", remedy: "mark each of its requests and limits, or change that one by hand"}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if e.Limits.Get(r) > 0 && e.Requests.Get(r) > e.Limits.Get(r) {
-			return plan{}, unmarked
+			return editSet{}, unmarked
 		}
 	}
 	u, err := newUpdate(e, map[string]any{"resources": block}, path{"resources"}, options)
 	if err != nil {
-		return plan{}, &obstacle{why: err.Error(), remedy: "change it by hand"}
+		return editSet{}, &obstacle{why: err.Error(), remedy: "change it by hand"}
 	}
-	result, values := plan{update: u}, map[*yaml.Node]string{}
+	result, values := editSet{update: u}, map[*yaml.Node]string{}
 	for _, amount := range amountPaths {
 		m, ok := markerOf[amount.String()]
 		if !ok {
@@ -110,7 +110,7 @@ func planAmounts(marked []marker, e Entry, options updateOptions) (plan, *obstac
 		}
 		other, isKnown := values[m.value]
 		if isKnown && other != value {
-			return plan{}, &obstacle{why: m.String() + " is marked for amounts that should differ", remedy: "give the chart a value for each"}
+			return editSet{}, &obstacle{why: m.String() + " is marked for amounts that should differ", remedy: "give the chart a value for each"}
 		}
 		values[m.value] = value
 		if isKnown || value == m.value.Value {
@@ -118,13 +118,13 @@ func planAmounts(marked []marker, e Entry, options updateOptions) (plan, *obstac
 		}
 		next := edit{m.source, m.mapping, yamledit.Field{Key: m.block[len(m.block)-1], Value: value}}
 		if err := m.check(next, true); err != nil {
-			return plan{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: plainValues}
+			return editSet{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: plainValues}
 		}
 		result.edits = append(result.edits, next)
 	}
 	if resourcesOf(e) != resourcesOf(wanted) {
 		if len(result.edits) == 0 {
-			return plan{}, unmarked
+			return editSet{}, unmarked
 		}
 		u.cautions = append(u.cautions, unmarked.why)
 	}

@@ -240,7 +240,7 @@ func beginsWithAmounts(n *yaml.Node) bool {
 }
 
 // editSetFor returns the edits of a marked block. The set has no edits if the block has the size already.
-func (m marker) planFor(e Entry, options updateOptions) (plan, *obstacle) {
+func (m marker) editSetFor(e Entry, options updateOptions) (editSet, *obstacle) {
 	tree := gitops.TreeOf(m.document)
 	u, err := newUpdate(e, tree, m.block, options)
 	if variable, ok := errors.AsType[notAnAmountError](err); ok {
@@ -248,21 +248,21 @@ func (m marker) planFor(e Entry, options updateOptions) (plan, *obstacle) {
 		if value == nil { // It comes from a merge key.
 			value = m.value
 		}
-		return plan{}, notAnAmount(m.source.at(value.Line), variable.path.text(tree))
+		return editSet{}, notAnAmount(m.source.at(value.Line), variable.path.text(tree))
 	}
 	if why, ok := errors.AsType[*obstacle](err); ok {
-		return plan{}, why
+		return editSet{}, why
 	}
-	result := plan{update: u}
+	result := editSet{update: u}
 	for _, w := range u.allWrites() {
 		next, ok := m.editFor(tree, w)
 		if err := m.check(next, ok); err != nil {
-			return plan{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: plainValues}
+			return editSet{}, &obstacle{why: fmt.Sprintf("in %s, %v", m.source.path, err), remedy: plainValues}
 		}
 		result.edits = append(result.edits, next)
 	}
 	if _, err := applyEdits(result.edits); err != nil {
-		return plan{}, &obstacle{why: err.Error(), remedy: plainValues}
+		return editSet{}, &obstacle{why: err.Error(), remedy: plainValues}
 	}
 	return result, nil
 }
@@ -292,15 +292,17 @@ func (m marker) check(e edit, hasPlace bool) error {
 
 // destinationsOf returns the blocks of deployed objects that get an amount from the marked places. hasSites is false if the trace knows no
 // amount in those places, as when the block is empty.
-func (f *planner) landingsOf(marked []marker) (blocks []landing, hasSites bool) {
+func (f *editFinder) destinationsOf(marked []marker) (blocks []destination, hasSites bool) {
 	for _, s := range f.sites {
 		if !slices.ContainsFunc(marked, func(m marker) bool { return s.block == m.value || (s.mapping == m.mapping && s.value() == m.value) }) {
 			continue
 		}
 		hasSites = true
-		for _, dest := range s.landings {
+		for _, dest := range s.destinations {
 			dest.path = dest.path.parent(2)
-			isKnown := slices.ContainsFunc(blocks, func(known landing) bool { return known.object == dest.object && slices.Equal(known.path, dest.path) })
+			isKnown := slices.ContainsFunc(blocks, func(known destination) bool {
+				return known.object == dest.object && slices.Equal(known.path, dest.path)
+			})
 			if f.isDeployed(dest.object) && !isKnown {
 				blocks = append(blocks, dest)
 			}

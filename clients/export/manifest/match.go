@@ -20,10 +20,10 @@ import (
 
 // match is a rendered object that may be the workload of a service, and the block in it that has the size.
 type match struct {
-	object *gitops.Object
-	block  path             // nil if it is unknown which block is the service's
-	twins  []string         // the other candidates that were ruled out only by their amounts
-	copies []*gitops.Object // further listings of the object, or the same in further clusters, which have to change with it
+	object            *gitops.Object
+	block             path             // nil if it is unknown which block is the service's
+	ruledOutByAmounts []string         // the other candidates that were ruled out only by their amounts
+	copies            []*gitops.Object // further listings of the object, or the same in further clusters, which have to change with it
 
 	isLabelled bool // the workload's labels name its release
 
@@ -171,7 +171,7 @@ func (m *matcher) sharesOnlyItsName(e Entry, c match) bool {
 
 // isUnusedPatch reports whether a candidate seems to be a patch that no kustomization uses: nothing includes its file, and its container
 // has no image.
-func isStrayPatch(c match) bool {
+func isUnusedPatch(c match) bool {
 	_, isInPod := podSpecAround(c.object.Tree, c.block)
 	return isLoose(c.object) && isInPod && c.block.parent(1).with("image").text(c.object.Tree) == ""
 }
@@ -204,7 +204,7 @@ func (m *matcher) choose(e Entry) []match {
 	both = m.joinCopies(both, all)
 	for _, c := range named {
 		if len(both) == 1 && c.object != both[0].object && !slices.Contains(both[0].copies, c.object) {
-			both[0].twins = append(both[0].twins, "the "+c.object.String())
+			both[0].ruledOutByAmounts = append(both[0].ruledOutByAmounts, "the "+c.object.String())
 		}
 	}
 	return both

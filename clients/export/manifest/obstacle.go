@@ -145,7 +145,7 @@ func noBlock(c match) *obstacle {
 }
 
 // describe names a destination that an edit for the object own would change too: another object, or another place in own.
-func (dest landing) describe(own *gitops.Object) string {
+func (dest destination) describe(own *gitops.Object) string {
 	block := dest.path.parent(2)
 	switch name := block.parent(1).with("name").text(dest.object.Tree); {
 	case dest.object != own && own.MadeBy != nil && dest.object.MadeBy == own.MadeBy:
@@ -161,10 +161,12 @@ func (dest landing) describe(own *gitops.Object) string {
 
 // withOwnPatch returns an obstacle whose remedy is to give an object a size of its own, if possible by a patch that only its root (its own
 // deployment) gets. others are the further places that get the same block, if there are any.
-func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *obstacle {
+func withOwnPatch(why string, u *update, o *gitops.Object, others []destination) *obstacle {
 	root := o.Root
-	isSharedFile := slices.ContainsFunc(others, func(dest landing) bool { return dest.object.Root != root && dest.object.Root.Reads(root.Kustomization) })
-	isSharedInRoot := slices.ContainsFunc(others, func(dest landing) bool { return dest.object.Root == root })
+	isSharedFile := slices.ContainsFunc(others, func(dest destination) bool {
+		return dest.object.Root != root && dest.object.Root.Reads(root.Kustomization)
+	})
+	isSharedInRoot := slices.ContainsFunc(others, func(dest destination) bool { return dest.object.Root == root })
 	target, tree, prefix := o, u.tree, path(nil)
 	if o.Release != nil && o.Release.HelmRelease != nil {
 		target, prefix = o.Release.HelmRelease, path{"spec", "values"}
@@ -175,9 +177,9 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 		hasPatches bool
 	)
 	switch {
-	case slices.ContainsFunc(others, func(dest landing) bool { return dest.object == o }):
+	case slices.ContainsFunc(others, func(dest destination) bool { return dest.object == o }):
 		return &obstacle{why: why, remedy: "give it a block of its own"}
-	case o.MadeBy != nil && slices.ContainsFunc(others, func(dest landing) bool { return dest.object.MadeBy == o.MadeBy }):
+	case o.MadeBy != nil && slices.ContainsFunc(others, func(dest destination) bool { return dest.object.MadeBy == o.MadeBy }):
 		return &obstacle{why: why, remedy: "give each workload of the chart a value of its own"}
 	case o.MadeBy != nil && o.Release == nil:
 		return &obstacle{why: why, remedy: "give its release values of its own, such as an empty file that only it reads"}
@@ -193,7 +195,7 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 	case root.Deployer != nil && root.Deployer.Kind == "Application" && root.Kustomization != "":
 		place = "the field kustomize in the source of the " + root.String()
 		hasPatches = gitops.Get(root.Deployer.Tree, "spec", "source", "kustomize", "patches") != nil
-	case slices.ContainsFunc(others, func(dest landing) bool {
+	case slices.ContainsFunc(others, func(dest destination) bool {
 		return dest.object.Root.Path != root.Path && dest.object.Root.Reads(root.Kustomization)
 	}):
 		return &obstacle{why: why, remedy: "give each environment that includes " + root.Path + " a patch with requests and limits of its own"}
@@ -210,7 +212,7 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []landing) *ob
 	if group := model.APIGroup(operator.KindOf(target.APIVersion, target.Kind)); group != "" {
 		selector["group"] = group
 	}
-	if slices.ContainsFunc(others, func(dest landing) bool { return dest.object.Root == root && dest.object.Name == o.Name }) {
+	if slices.ContainsFunc(others, func(dest destination) bool { return dest.object.Root == root && dest.object.Name == o.Name }) {
 		selector["namespace"] = target.Namespace
 	}
 	patch := map[string]any{"target": selector, "patch": encode(patchFor(target, name, tree, writes))}

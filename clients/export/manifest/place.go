@@ -147,7 +147,7 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 	marked := slices.DeleteFunc(slices.Clone(chosen), func(e Entry) bool { return !r.markers.has(e.GetService()) })
 	others := slices.DeleteFunc(slices.Clone(chosen), func(e Entry) bool { return r.markers.has(e.GetService()) })
 	matching := r.matchAll(fleet, others)
-	finder, err := r.newPlanner(ctx, matching, fleet, chosen)
+	finder, err := r.newEditFinder(ctx, matching, fleet, chosen)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -167,7 +167,7 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 
 	var candidates []candidate
 	for _, e := range others {
-		if c := r.plan(finder, matching, e); len(c.plans) > 0 {
+		if c := r.findEditSets(finder, matching, e); len(c.editSets) > 0 {
 			candidates = append(candidates, c)
 		}
 	}
@@ -198,8 +198,8 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 
 // mayBeFreed reports whether another round may succeed for a match that was left out. That is so if the match shared an amount with other
 // places, and this round has given all of those another value.
-func (f *planner) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) bool {
-	hasChanged := func(dest landing) bool {
+func (f *editFinder) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) bool {
+	hasChanged := func(dest destination) bool {
 		now := after[dest.object.ID()]
 		return now != nil && dest.path.text(now.Tree) != dest.path.text(dest.object.Tree)
 	}
@@ -207,15 +207,15 @@ func (f *planner) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) bool {
 		if s == nil {
 			return false
 		}
-		others := slices.DeleteFunc(slices.Clone(s.landings), func(dest landing) bool {
+		others := slices.DeleteFunc(slices.Clone(s.destinations), func(dest destination) bool {
 			return !f.isDeployed(dest.object) || (dest.object == c.object && dest.path.hasPrefix(c.block))
 		})
-		return len(others) > 0 && !slices.ContainsFunc(others, func(dest landing) bool { return !hasChanged(dest) })
+		return len(others) > 0 && !slices.ContainsFunc(others, func(dest destination) bool { return !hasChanged(dest) })
 	})
 }
 
 // newEditFinder traces the files of the matches and of the markers (see trace.go), and returns an editFinder that uses that trace.
-func (r *round) newPlanner(ctx context.Context, matching matching, fleet, chosen []Entry) (*planner, error) {
+func (r *round) newEditFinder(ctx context.Context, matching matching, fleet, chosen []Entry) (*editFinder, error) {
 	names, roots := map[string]bool{}, map[*gitops.Root]bool{}
 	options := traceOptions{isValues: map[string]bool{}}
 	options.withReplicas = slices.ContainsFunc(chosen, func(e Entry) bool { return e.GetSizesReplicas() || e.changesReplicas() })
@@ -249,7 +249,7 @@ func (r *round) newPlanner(ctx context.Context, matching matching, fleet, chosen
 		})
 	})
 	isDeployed := func(o *gitops.Object) bool { return matching.isDeployed(o) && !isCopy[o] }
-	return &planner{
+	return &editFinder{
 		trace: traced, repository: r.repository, problems: r.files.rendering.Problems, marked: r.markers.maps(),
 		isDeployed: isDeployed, isCopy: isCopy, claimed: matching.claimed, charts: newChartUsers(r.rendering, undeployed),
 	}, err
@@ -257,7 +257,7 @@ func (r *round) newPlanner(ctx context.Context, matching matching, fleet, chosen
 
 // findEditSets returns the possible edit sets of a service without a marker. If there are none, it records the service as left out or as
 // unchanged.
-func (r *round) plan(finder *planner, matching matching, e Entry) candidate {
+func (r *round) findEditSets(finder *editFinder, matching matching, e Entry) candidate {
 	c, ok := matching.matches[e.GetService()]
 	if !ok {
 		r.leaveOut(e, matching.obstacles[e.GetService()])
@@ -272,7 +272,7 @@ func (r *round) plan(finder *planner, matching matching, e Entry) candidate {
 	}
 	in := r.evidenceIn(c.object, c.block)
 	sized := r.withSetting(e, in)
-	u, sets, why := finder.plansFor(sized, c, r.optionsFor(sized, in))
+	u, sets, why := finder.editSetsFor(sized, c, r.optionsFor(sized, in))
 	if len(sets) > 0 {
 		var doubt *obstacle
 		sets, doubt = r.withoutDoubtful(e, c, sets)
@@ -301,14 +301,14 @@ func (r *round) plan(finder *planner, matching matching, e Entry) candidate {
 
 // placeMarked returns the edits of a service with a marker. They are made even if the rendering does not confirm them, but the reviewer
 // then gets a caution.
-func (r *round) placeMarked(finder *planner, e Entry) []edit {
+func (r *round) placeMarked(finder *editFinder, e Entry) []edit {
 	marked, why := r.markers.of(e.GetService())
 	if why != nil {
 		r.leaveOut(e, why)
 		return nil
 	}
 	m := marked[0]
-	destinations, hasSites := finder.landingsOf(marked)
+	destinations, hasSites := finder.destinationsOf(marked)
 	in := evidence{tree: gitops.TreeOf(m.document), block: m.block}
 	sized := r.withSetting(e, in)
 	var (
@@ -319,11 +319,11 @@ func (r *round) placeMarked(finder *planner, e Entry) []edit {
 		sized = r.withSetting(sized, r.evidenceIn(dest.object, dest.path))
 		names, objects = append(names, "the "+dest.object.String()), append(objects, dest.object)
 	}
-	var set plan
+	var set editSet
 	if m.mapping != nil {
-		set, why = planAmounts(marked, sized, r.optionsFor(sized, in))
+		set, why = editSetForAmounts(marked, sized, r.optionsFor(sized, in))
 	} else {
-		set, why = m.planFor(sized, r.optionsFor(sized, in))
+		set, why = m.editSetFor(sized, r.optionsFor(sized, in))
 	}
 	if why != nil {
 		r.leaveOut(e, why)
@@ -377,7 +377,7 @@ func (p *Placement) Skip(entries []Entry, why, remedy string) {
 	}
 }
 
-func (r *round) addChange(set plan) {
+func (r *round) addChange(set editSet) {
 	change := Change{Entry: set.entry, places: set.places(), before: set.before, amounts: set.amounts, cautions: slices.Concat(set.entry.cautions(), set.cautions)}
 	change.isUnproven, change.keepsPods = set.isUnproven, keepsPods(set.tree, set.block)
 	if set.object != nil && set.object.Release != nil {

@@ -27,15 +27,15 @@ type prover struct {
 
 // candidate has the edit sets of one service that have not failed yet, the best first.
 type candidate struct {
-	plans []plan
-	why   *obstacle // what is reported if all of them fail; at first, why its amounts cannot be edited in place, or nil
+	editSets []editSet
+	why      *obstacle // what is reported if all of them fail; at first, why its amounts cannot be edited in place, or nil
 }
 
 // failedBy drops the first edit set, which has failed the proof. description says what else it has changed, and is "" if the edit set
 // has had no effect.
 func (c *candidate) failedBy(description string) {
-	failed := c.plans[0]
-	c.plans = c.plans[1:]
+	failed := c.editSets[0]
+	c.editSets = c.editSets[1:]
 	isUnusedValue := failed.object.MadeBy != nil && description == "" && c.why != nil
 	if failed.moved != "" || isUnusedValue {
 		return // This edit set was only a fallback. Keep the reason why the amounts cannot be edited where they are written.
@@ -49,10 +49,10 @@ func (c *candidate) failedBy(description string) {
 
 // outcome is what some edits have done.
 type outcome struct {
-	rendering *gitops.Rendering
-	files     map[string][]byte
-	after     map[gitops.ID]*gitops.Object
-	harms     map[harmKey]harm
+	rendering   *gitops.Rendering
+	files       map[string][]byte
+	after       map[gitops.ID]*gitops.Object
+	sideEffects map[sideEffectKey]sideEffect
 }
 
 // prove finds the first edit set of each candidate that passes the proof. It returns the outcome of all those together, and an obstacle for
@@ -60,30 +60,30 @@ type outcome struct {
 //
 // The edit sets of all candidates are rendered together, because one kustomization may have hundreds of services. Each pass drops all edit
 // sets that fail in it, and the next pass tries the next ones of those services.
-func (p *prover) prove(ctx context.Context, candidates []candidate) (result outcome, proven []plan, failed map[string]*obstacle, err error) {
+func (p *prover) prove(ctx context.Context, candidates []candidate) (result outcome, proven []editSet, failed map[string]*obstacle, err error) {
 	failed = map[string]*obstacle{}
 	for {
 		proven = nil
 		for _, c := range candidates {
-			proven = append(proven, c.plans[0])
+			proven = append(proven, c.editSets[0])
 		}
 		var failures map[int]string
-		if result, failures, err = p.judge(ctx, proven); err != nil || len(failures) == 0 {
+		if result, failures, err = p.findFailures(ctx, proven); err != nil || len(failures) == 0 {
 			return result, proven, failed, err
 		}
 		for i, description := range failures {
 			candidates[i].failedBy(description)
-			if len(candidates[i].plans) == 0 {
+			if len(candidates[i].editSets) == 0 {
 				failed[proven[i].entry.GetService()] = candidates[i].why
 			}
 		}
-		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return len(c.plans) == 0 })
+		candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return len(c.editSets) == 0 })
 	}
 }
 
 // findFailures renders the repository with some edit sets, and returns those that fail, by their index. The text describes the side effect,
 // and is "" for an edit set that has had no effect.
-func (p *prover) judge(ctx context.Context, sets []plan) (result outcome, failures map[int]string, err error) {
+func (p *prover) findFailures(ctx context.Context, sets []editSet) (result outcome, failures map[int]string, err error) {
 	if failures = p.findUnwritable(sets); len(failures) > 0 {
 		return outcome{}, failures, nil
 	}
@@ -96,28 +96,28 @@ func (p *prover) judge(ctx context.Context, sets []plan) (result outcome, failur
 		// trial, which is a guessed block of Helm values. If that leaves its own object unchanged, it is probably another container's
 		// block.
 		isWrongTrial := set.isTrial && result.after[set.object.ID()] != nil && !set.hasChanged(result.after)
-		if isWrongTrial || (len(result.harms) == 0 && !set.hasEffect(result.after)) {
+		if isWrongTrial || (len(result.sideEffects) == 0 && !set.hasEffect(result.after)) {
 			failures[i] = ""
 		}
 	}
-	if len(failures) > 0 || len(result.harms) == 0 {
+	if len(failures) > 0 || len(result.sideEffects) == 0 {
 		return result, failures, nil
 	}
 	if len(sets) == 0 {
 		return outcome{}, nil, errors.New("the repository renders differently each time, so no edit can be checked")
 	}
-	failures, err = p.blame(ctx, sets, result.harms)
+	failures, err = p.attributeSideEffects(ctx, sets, result.sideEffects)
 	return result, failures, err
 }
 
 // findUnwritable returns the edit sets that cannot be written together with those before them: the reason of each, by its index.
-func (p *prover) findUnwritable(sets []plan) map[int]string {
+func (p *prover) findUnwritable(sets []editSet) map[int]string {
 	if _, err := applyEdits(p.editsOf(sets)); err == nil {
 		return nil
 	}
-	failed, inFile := map[int]string{}, map[*source][]plan{}
+	failed, inFile := map[int]string{}, map[*source][]editSet{}
 	for i, next := range sets {
-		together := []plan{next}
+		together := []editSet{next}
 		for s := range next.firstLines() {
 			together = append(together, inFile[s]...)
 		}
@@ -135,7 +135,7 @@ func (p *prover) findUnwritable(sets []plan) map[int]string {
 	return failed
 }
 
-func (p *prover) editsOf(sets []plan) []edit {
+func (p *prover) editsOf(sets []editSet) []edit {
 	edits := slices.Clone(p.given)
 	for _, set := range sets {
 		edits = append(edits, set.edits...)
@@ -143,15 +143,15 @@ func (p *prover) editsOf(sets []plan) []edit {
 	return edits
 }
 
-func (set plan) hasChanged(objects map[gitops.ID]*gitops.Object) bool {
+func (set editSet) hasChanged(objects map[gitops.ID]*gitops.Object) bool {
 	return !reflect.DeepEqual(set.block.in(objects[set.object.ID()].Tree), set.block.in(set.tree))
 }
 
-func (set plan) objects() []*gitops.Object {
+func (set editSet) objects() []*gitops.Object {
 	return append([]*gitops.Object{set.object}, set.copies...)
 }
 
-func (set plan) hasEffect(objects map[gitops.ID]*gitops.Object) bool {
+func (set editSet) hasEffect(objects map[gitops.ID]*gitops.Object) bool {
 	return !slices.ContainsFunc(set.objects(), func(o *gitops.Object) bool {
 		after := objects[o.ID()]
 		return after == nil || slices.ContainsFunc(set.allWrites(), func(w write) bool { return !isSameValue(w.path.text(after.Tree), w.value) })
@@ -169,7 +169,7 @@ func isSameValue(a, b string) bool {
 }
 
 // try renders the repository with some edit sets.
-func (p *prover) try(ctx context.Context, sets []plan) (result outcome, err error) {
+func (p *prover) try(ctx context.Context, sets []editSet) (result outcome, err error) {
 	intended := map[gitops.ID][]write{}
 	for _, set := range sets {
 		for _, o := range set.objects() {
@@ -183,21 +183,21 @@ func (p *prover) try(ctx context.Context, sets []plan) (result outcome, err erro
 		return outcome{}, err
 	}
 	result.after = objectsByID(result.rendering)
-	result.harms = p.findHarms(result, intended)
+	result.sideEffects = p.findSideEffects(result, intended)
 	return result, nil
 }
 
 // findSideEffects returns every change of the rendering other than the intended writes.
-func (p *prover) findHarms(result outcome, intended map[gitops.ID][]write) map[harmKey]harm {
-	sideEffects := map[harmKey]harm{}
+func (p *prover) findSideEffects(result outcome, intended map[gitops.ID][]write) map[sideEffectKey]sideEffect {
+	sideEffects := map[sideEffectKey]sideEffect{}
 	for id, o := range result.after {
 		before := p.before[id]
 		if before == nil {
-			sideEffects[harmKey{object: id}] = harm{o, "would add the " + o.String()}
+			sideEffects[sideEffectKey{object: id}] = sideEffect{o, "would add the " + o.String()}
 			continue
 		}
-		if what := harmToRelease(before.Release, o.Release); what != "" {
-			sideEffects[harmKey{object: id}] = harm{o, what}
+		if what := whyHelmRefuses(before.Release, o.Release); what != "" {
+			sideEffects[sideEffectKey{object: id}] = sideEffect{o, what}
 			continue
 		}
 		if !p.isDeployed(before) {
@@ -208,19 +208,19 @@ func (p *prover) findHarms(result outcome, intended map[gitops.ID][]write) map[h
 			if len(intended[id]) > 0 {
 				what += " in another place"
 			}
-			sideEffects[harmKey{id, at}] = harm{o, what}
+			sideEffects[sideEffectKey{id, at}] = sideEffect{o, what}
 		}
 	}
 	for id, before := range p.before {
 		if result.after[id] == nil && p.isDeployed(before) {
-			sideEffects[harmKey{object: id}] = harm{before, "would keep " + before.Root.String() + " from being rendered"}
+			sideEffects[sideEffectKey{object: id}] = sideEffect{before, "would keep " + before.Root.String() + " from being rendered"}
 		}
 	}
 	return sideEffects
 }
 
 // whyHelmRefuses returns why Helm would refuse a release after an edit, or "". Both releases may be nil.
-func harmToRelease(before, after *gitops.Release) string {
+func whyHelmRefuses(before, after *gitops.Release) string {
 	if before == nil || after == nil {
 		return ""
 	}
@@ -278,7 +278,7 @@ func leavesOf(tree any) map[string]string {
 }
 
 // firstLines returns one line that the edit set changes in each file.
-func (set plan) firstLines() map[*source]int {
+func (set editSet) firstLines() map[*source]int {
 	first := map[*source]int{}
 	for _, e := range set.edits {
 		if _, ok := first[e.source]; !ok { // The service's own block comes before those of init containers.
@@ -288,7 +288,7 @@ func (set plan) firstLines() map[*source]int {
 	return first
 }
 
-func (set plan) places() (places []string) {
+func (set editSet) places() (places []string) {
 	for s, line := range set.firstLines() {
 		places = append(places, s.at(line))
 	}

@@ -101,7 +101,7 @@ type edit struct {
 
 // check returns why the edit cannot be made.
 func (e edit) check() error {
-	_, err := e.source.Plan(e.mapping, e.field)
+	_, err := e.source.NewEdit(e.mapping, e.field)
 	return err
 }
 
@@ -175,7 +175,7 @@ func applyEdits(edits []edit) (map[string][]byte, error) {
 	}
 	bySource := map[*source][]yamledit.Edit{}
 	for _, e := range merged {
-		next, err := e.source.Plan(e.mapping, e.field.Fields...)
+		next, err := e.source.NewEdit(e.mapping, e.field.Fields...)
 		if err != nil {
 			return nil, fmt.Errorf("in %s, %w", e.source.path, err)
 		}

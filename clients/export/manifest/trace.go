@@ -31,8 +31,8 @@ type site struct {
 	mapping *yaml.Node
 	key     string
 	// list and block are the maps that have it as requests or limits. They are nil where the file has only the amount, as in a JSON patch.
-	list, block *yaml.Node
-	landings    []landing
+	list, block  *yaml.Node
+	destinations []destination
 }
 
 func (s *site) value() *yaml.Node { return yamledit.Get(s.mapping, s.key) }
@@ -43,15 +43,15 @@ func (s *site) String() string {
 
 // document is an object, a strategic merge patch or a layer of values in a file.
 type document struct {
-	source   *source
-	mapping  *yaml.Node
-	landings []landing
+	source       *source
+	mapping      *yaml.Node
+	destinations []destination
 	// missingKeys is set for inline values that a deployer does not have yet. They lead from the mapping to where those would be.
 	missingKeys path
 }
 
 // destination is a place in a rendered object at which a site's amount or a document's content arrives.
-type landing struct {
+type destination struct {
 	object *gitops.Object
 	path   path
 }
@@ -99,7 +99,7 @@ func newTrace(ctx context.Context, files *sources, names []string, options trace
 	for _, o := range traced.Objects {
 		if original := plain[o.ID()]; original != nil && original.Kind == o.Kind { // A chart may make other objects from tokens.
 			t.objects[o.ID()] = o
-			t.addLandings(o.Tree, original)
+			t.addDestinations(o.Tree, original)
 		}
 	}
 	return t, nil
@@ -113,14 +113,14 @@ func objectsByID(r *gitops.Rendering) map[gitops.ID]*gitops.Object {
 	return objects
 }
 
-func (t *trace) addLandings(traced any, o *gitops.Object) {
+func (t *trace) addDestinations(traced any, o *gitops.Object) {
 	walk(traced, nil, func(at path, value any) bool {
 		if s := t.siteOf(value); s != nil {
-			s.landings = append(s.landings, landing{o, slices.Clone(at)})
+			s.destinations = append(s.destinations, destination{o, slices.Clone(at)})
 		}
 		for key := range gitops.Map(value) {
 			if d := t.documentOf(key); d != nil {
-				d.landings = append(d.landings, landing{o, slices.Clone(at)})
+				d.destinations = append(d.destinations, destination{o, slices.Clone(at)})
 			}
 		}
 		return true

@@ -44,8 +44,8 @@ type splice struct {
 
 // NewEdit returns the edit that sets fields of a map, and adds those that are missing. If an alias repeats the map or a value elsewhere,
 // the edit changes that place too. Callers can check for that with IsShared.
-func (f *File) Plan(mapping *yaml.Node, fields ...Field) (Edit, error) {
-	b := planner{File: f, edit: Edit{mapping: mapping}}
+func (f *File) NewEdit(mapping *yaml.Node, fields ...Field) (Edit, error) {
+	b := editBuilder{File: f, edit: Edit{mapping: mapping}}
 	b.isJSON = isFlow(mapping) && len(mapping.Content) > 0 && mapping.Content[0].Style == yaml.DoubleQuotedStyle
 	if f.isEmptyMap(mapping) {
 		b.fill(mapping, fields)
@@ -61,7 +61,7 @@ func (f *File) Plan(mapping *yaml.Node, fields ...Field) (Edit, error) {
 func (f *File) IsShared(n *yaml.Node) bool { return n.Kind == yaml.AliasNode || f.shared[n] }
 
 // editBuilder collects the replacements of one Edit.
-type planner struct {
+type editBuilder struct {
 	*File
 	edit   Edit
 	isJSON bool // keys and words need quotes
@@ -69,7 +69,7 @@ type planner struct {
 
 func refuse(n *yaml.Node, why string) error { return fmt.Errorf("line %d %s", n.Line, why) }
 
-func (b *planner) checkOwn(n *yaml.Node) error {
+func (b *editBuilder) checkOwn(n *yaml.Node) error {
 	if n.Kind == yaml.AliasNode {
 		return refuse(n, "is shared through a YAML anchor, so a change would reach other places too")
 	}
@@ -79,7 +79,7 @@ func (b *planner) checkOwn(n *yaml.Node) error {
 	return nil
 }
 
-func (b *planner) setFields(mapping *yaml.Node, keys []string, fields []Field) error {
+func (b *editBuilder) setFields(mapping *yaml.Node, keys []string, fields []Field) error {
 	if err := b.checkOwn(mapping); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (b *planner) setFields(mapping *yaml.Node, keys []string, fields []Field) e
 }
 
 // setField sets the field whose key has an index in the content of a map.
-func (b *planner) setField(mapping *yaml.Node, index int, keys []string, field Field) error {
+func (b *editBuilder) setField(mapping *yaml.Node, index int, keys []string, field Field) error {
 	key, value := mapping.Content[index], mapping.Content[index+1]
 	if err := b.checkOwn(value); err != nil {
 		return err
@@ -162,7 +162,7 @@ func quoteOf(n *yaml.Node) string {
 }
 
 // extent returns where the text of a value is, if that is a scalar or an empty map on the line of its key.
-func (b *planner) extent(key, value *yaml.Node) (begin, end int, ok bool) {
+func (b *editBuilder) extent(key, value *yaml.Node) (begin, end int, ok bool) {
 	token := quoteOf(value) + value.Value + quoteOf(value)
 	if value.Kind == yaml.MappingNode {
 		token = "{}"
@@ -186,7 +186,7 @@ func (b *planner) extent(key, value *yaml.Node) (begin, end int, ok bool) {
 // insert adds fields to a map that already has some. A yaml.Node does not record where it ends, so the end of the map is unknown. The
 // fields therefore go behind the last value that is a single word. If there is none, they go at the end of the file, or before the first
 // key.
-func (b *planner) insert(mapping *yaml.Node, fields []Field) error {
+func (b *editBuilder) insert(mapping *yaml.Node, fields []Field) error {
 	first := mapping.Content[0]
 	for i := len(mapping.Content) - 2; i >= 0; i -= 2 {
 		key, value := mapping.Content[i], mapping.Content[i+1]
@@ -220,12 +220,12 @@ func (b *planner) insert(mapping *yaml.Node, fields []Field) error {
 	return nil
 }
 
-func (b *planner) replace(begin, end int, text string) {
+func (b *editBuilder) replace(begin, end int, text string) {
 	b.edit.splices = append(b.edit.splices, splice{begin: begin, end: end, text: text})
 }
 
 // addLines adds fields below a line, with the line break of that one, or of the one before if it has none.
-func (b *planner) addLines(below, indent int, fields []Field) {
+func (b *editBuilder) addLines(below, indent int, fields []Field) {
 	lineBreak := "\n"
 	if next := min(below, len(b.lines)-1); next > 0 {
 		lineBreak = b.text[b.lines[next-1].end:b.lines[next].begin]
@@ -234,7 +234,7 @@ func (b *planner) addLines(below, indent int, fields []Field) {
 	b.edit.splices = append(b.edit.splices, splice{at, at, b.blockText(fields, lineBreak+strings.Repeat(" ", indent)), indent})
 }
 
-func (b *planner) noteAdded(keys []string, fields []Field) {
+func (b *editBuilder) noteAdded(keys []string, fields []Field) {
 	for _, field := range fields {
 		path := append(slices.Clip(keys), field.Key)
 		if field.Fields == nil {
@@ -250,7 +250,7 @@ func isNumber(text string) bool {
 }
 
 // flowValue returns the value of a field in flow style.
-func (b *planner) flowValue(field Field) string {
+func (b *editBuilder) flowValue(field Field) string {
 	switch {
 	case field.Fields != nil:
 		return "{" + b.flowText(field.Fields) + "}"
@@ -266,14 +266,14 @@ func (b *planner) flowValue(field Field) string {
 // plainKey matches the keys that YAML reads as they are written.
 var plainKey = regexp.MustCompile(`^[A-Za-z][\w./-]*$`)
 
-func (b *planner) key(field Field) string {
+func (b *editBuilder) key(field Field) string {
 	if b.isJSON || !plainKey.MatchString(field.Key) {
 		return strconv.Quote(field.Key)
 	}
 	return field.Key
 }
 
-func (b *planner) flowText(fields []Field) string {
+func (b *editBuilder) flowText(fields []Field) string {
 	pairs := make([]string, len(fields))
 	for i, field := range fields {
 		pairs[i] = b.key(field) + ": " + b.flowValue(field)
@@ -282,7 +282,7 @@ func (b *planner) flowText(fields []Field) string {
 }
 
 // blockText returns a line for each field. The prefix is a line break and the indentation.
-func (b *planner) blockText(fields []Field, prefix string) (text string) {
+func (b *editBuilder) blockText(fields []Field, prefix string) (text string) {
 	for _, field := range fields {
 		if field.Fields == nil {
 			text += prefix + b.key(field) + ": " + b.flowValue(field)

@@ -21,7 +21,7 @@ func (f *File) isEmptyMap(n *yaml.Node) bool {
 }
 
 // fill adds the first fields to a map for which isEmptyMap is true.
-func (b *planner) fill(mapping *yaml.Node, fields []Field) {
+func (b *editBuilder) fill(mapping *yaml.Node, fields []Field) {
 	b.noteAdded(nil, fields)
 	if isFlow(mapping) {
 		at := b.offset(mapping) + len("{")
@@ -32,7 +32,7 @@ func (b *planner) fill(mapping *yaml.Node, fields []Field) {
 }
 
 // addAtEnd adds fields to the end of the file, without indentation.
-func (b *planner) addAtEnd(fields []Field) {
+func (b *editBuilder) addAtEnd(fields []Field) {
 	switch {
 	case b.text == "":
 		b.replace(0, 0, strings.TrimPrefix(b.blockText(fields, "\n"), "\n")+"\n")

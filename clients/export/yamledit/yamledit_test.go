@@ -24,7 +24,7 @@ func edit(content string) (string, error) {
 	for yamledit.Get(top, "values") != nil && f.Inner(yamledit.Get(top, "values")) != nil {
 		top = f.Inner(yamledit.Get(top, "values"))[0]
 	}
-	planned, err := f.Plan(append(yamledit.Items(top), top)[0], resources)
+	planned, err := f.NewEdit(append(yamledit.Items(top), top)[0], resources)
 	if err != nil {
 		return "", err
 	}

@@ -140,7 +140,7 @@ func (s *Scaler) noticeDrift(before, after *scale) {
 		intended = before.spec
 	}
 	for _, r := range recommendations {
-		if begun, ok := s.changes[r.GetService()]; ok && begun.passes(after.spec) {
+		if begun, ok := s.changes[r.GetService()]; ok && begun.includes(after.spec) {
 			intended = after.spec
 		}
 	}
@@ -177,7 +177,7 @@ func (c change) within(a *autoscaler) change {
 
 // includes reports whether a number of replicas lies between the start and the end of the change. Any other number was set by somebody else
 // after the server evaluated the service.
-func (c change) passes(replicas int32) bool {
+func (c change) includes(replicas int32) bool {
 	return min(c.from, c.to) <= replicas && replicas <= max(c.from, c.to)
 }
 
@@ -302,7 +302,7 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 		return &tidemarkv1.Size{Replicas: has}, nil
 	case allowed.to < has && current.mustKeep:
 		return nil, relay.Refuse("%s: %s", w, kube.DescribeKeptVolumes(has, allowed.to))
-	case !allowed.passes(has):
+	case !allowed.includes(has):
 		return nil, relay.WaitToStart(r, "the %s has %d replicas, but was evaluated with %d", w, has, wanted.from)
 	case changeOf(s.Latest(r.GetService())) != wanted:
 		return nil, relay.Wait("there is a newer recommendation")
@@ -404,7 +404,7 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 	begun, ok := s.changes[recommendations[0].GetService()]
 	result := answer{replicas: cmp.Or(s.drifted[a.workload], has.spec), hasOtherMetrics: a.hasOtherMetrics}
 	s.mu.Unlock()
-	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.passes(has.spec) && s.paused() == agent.NotPaused {
+	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.includes(has.spec) && s.paused() == agent.NotPaused {
 		result = answer{replicas: allowed.to, isChange: true}
 	}
 	// If a few pods are missing, an autoscaler with a tolerance lowers the replicas to the number of remaining pods, so the missing ones

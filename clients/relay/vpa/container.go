@@ -123,7 +123,7 @@ func (s step) isDone(request int64) bool {
 
 // possibleSteps returns the parts of the recommended change that VPA can make, by resource. If VPA cannot change a resource, obstacle says
 // why. With two such resources, it is about the first.
-func (c *container) plan() (steps map[dimension]step, obstacle error) {
+func (c *container) possibleSteps() (steps map[dimension]step, obstacle error) {
 	steps = map[dimension]step{}
 	for _, d := range dimensions {
 		if !d.changes(c.recommendation) {

@@ -248,7 +248,7 @@ func (v *Recommender) statusOf(a *autoscaler, begin *tidemarkv1.Recommendation) 
 
 	next, pause := status{ObservedGeneration: a.Generation}, v.pause()
 	for _, c := range v.containersOf(a, recommendations) {
-		steps, obstacle := c.plan()
+		steps, obstacle := c.possibleSteps()
 		if obstacle != nil && provided.Reason == "" {
 			provided.Reason, provided.Message = "ChangeRefused", obstacle.Error()
 		}
@@ -313,7 +313,7 @@ func (v *Recommender) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recomme
 		return latest.GetCurrent(), latest.GetCurrentLimits(), nil // A source has already reported the new size.
 	}
 	c := newContainer(a, r.GetWorkload().GetContainer(), r, v.podsOf(w))
-	steps, obstacle := c.plan()
+	steps, obstacle := c.possibleSteps()
 	if len(steps) == 0 {
 		return nil, nil, relay.Refuse("%s: %w", a, obstacle)
 	}

@@ -129,7 +129,7 @@ func runFaults(t *testing.T, seed uint64) {
 	}
 	faults := []event{
 		{"server stops", func() { s.stopServer() }},
-		{"ClickHouse fails", func() { tables.Fail(clickhouse.ErrAway) }},
+		{"ClickHouse fails", func() { tables.Fail(clickhouse.ErrUnavailable) }},
 		{"agent stops", func() { s.stopAgent() }},
 		{"OOM kill", func() { tables.Kill(names(fleet)[random.IntN(fleet)]) }},
 		{"hold", func() {

@@ -116,7 +116,7 @@ func TestScaleDownsDuringAnOutageCount(t *testing.T) {
 		s := newSite(t, tables)
 		s.startServer()
 		time.Sleep(50 * time.Minute)
-		tables.Fail(clickhouse.ErrAway)
+		tables.Fail(clickhouse.ErrUnavailable)
 		first := s.scalingDown()
 		var applied atomic.Int32
 		s.startAgent(0, func(r *tidemarkv1.Recommendation) error {
@@ -263,7 +263,7 @@ func TestWatcherHearsOfTheEndOfAHoldThatWasNeverSaved(t *testing.T) {
 		s.startServer()
 		changing := s.watch()
 		s.await("scale-downs", func() bool { return changing() == 5 })
-		tables.Fail(clickhouse.ErrAway)
+		tables.Fail(clickhouse.ErrUnavailable)
 		s.setPolicy(onHold)
 		s.await("the hold", func() bool { return changing() == 0 })
 

@@ -26,11 +26,11 @@ type Spec struct {
 	IsFinal bool
 
 	engine   *Engine
-	claims   []claim  // any of them may be in force; none if the setting is unknown
-	hints    []string // of caches that a program on a runtime may have beside the heap
-	mayRaise bool     // a value above the limit is certainly in force, so it may raise the limit
-	derived  bool     // the value is computed from the limit, in a way that is unknown
-	isOwn    bool     // the engine is the container's own, and not one that its command only names
+	values   []settingValue // any of them may be in force; none if the setting is unknown
+	hints    []string       // of caches that a program on a runtime may have beside the heap
+	mayRaise bool           // a value above the limit is certainly in force, so it may raise the limit
+	derived  bool           // the value is computed from the limit, in a way that is unknown
+	isOwn    bool           // the engine is the container's own, and not one that its command only names
 }
 
 // undescribed stands for an engine of which a container only has a hint.
@@ -74,11 +74,11 @@ func (s Set) Match(c *Container, hasData bool, find func(name string) (m *Config
 // first. The container may have options for a helper, such as GOMEMLIMIT beside a database, and those say nothing about the database.
 func (s *Spec) rank() int {
 	switch {
-	case len(s.claims) == 0 && s.isOwn:
+	case len(s.values) == 0 && s.isOwn:
 		return 3
-	case len(s.claims) == 0:
+	case len(s.values) == 0:
 		return 0
-	case s.claims[0].option != nil:
+	case s.values[0].option != nil:
 		return 2
 	default:
 		return 1
@@ -99,14 +99,14 @@ func (all *evidence) specOf(e *Engine) *Spec {
 	}
 	isCertain := spec.read(all.mentionsFor(spec), all) && all.covers(spec)
 	spec.IsFinal = spec.IsFinal && isCertain && !spec.FromConfigMap
-	hasNoMaximum := len(spec.claims) > 0 && !slices.ContainsFunc(spec.claims, func(c claim) bool { return c.bytes > 0 || c.share > 0 })
+	hasNoMaximum := len(spec.values) > 0 && !slices.ContainsFunc(spec.values, func(c settingValue) bool { return c.bytes > 0 || c.share > 0 })
 	// The image of a database may start its runtime with any setting.
 	mayHaveDefault := !all.isIncomplete && len(all.hints) == 0 && (!e.isRuntime || !all.hasData || slices.Contains(all.programs, e))
 	switch {
 	case !isCertain, hasNoMaximum && (!isNamed || all.isIncomplete):
-		spec.claims = nil
-	case len(spec.claims) == 0 && e.defaultShare > 0 && mayHaveDefault:
-		spec.claims = []claim{{share: e.defaultShare, most: e.defaultMax}}
+		spec.values = nil
+	case len(spec.values) == 0 && e.defaultShare > 0 && mayHaveDefault:
+		spec.values = []settingValue{{share: e.defaultShare, most: e.defaultMax}}
 	}
 	if spec.FromConfigMap {
 		spec.Changed = all.changed
@@ -172,7 +172,7 @@ func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
 	var most int64
 	for _, m := range mentions {
 		value := expand(m.value, func(name string) string { return all.amounts[name] })
-		c, ok := m.claim(value)
+		c, ok := m.parseValue(value)
 		if !ok {
 			s.derived = strings.HasPrefix(value, "$") && all.knowsLimit
 			return false
@@ -183,11 +183,11 @@ func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
 			continue
 		}
 		if c.bytes > 0 || c.share > 0 || s.engine.defaultShare == 0 { // For an engine with a default, 0 means that default.
-			s.claims = append(s.claims, c)
+			s.values = append(s.values, c)
 		}
 	}
-	for i := range s.claims {
-		s.claims[i].most = most
+	for i := range s.values {
+		s.values[i].most = most
 	}
 	return true
 }
@@ -199,7 +199,7 @@ func (s *Spec) Name() string { return s.engine.Name }
 func (s *Spec) IsShared() bool { return s.engine.Shared }
 
 // IsDefault reports whether the setting is the engine's default.
-func (s *Spec) IsDefault() bool { return len(s.claims) > 0 && s.claims[0].option == nil }
+func (s *Spec) IsDefault() bool { return len(s.values) > 0 && s.values[0].option == nil }
 
 // Unknown returns the setting of the engine without a value.
 func (s *Spec) Unknown(limit int64) recommender.Setting {
@@ -211,15 +211,15 @@ func (s *Spec) Unknown(limit int64) recommender.Setting {
 func (s *Spec) Setting(limit int64) recommender.Setting {
 	e, setting := s.engine, s.Unknown(limit)
 	follows := s.derived
-	if len(s.claims) > 0 {
-		bytes := func(c claim) int64 { return c.under(limit) }
-		highest := slices.MaxFunc(s.claims, func(a, b claim) int { return cmp.Compare(bytes(a), bytes(b)) })
-		differ := slices.ContainsFunc(s.claims, func(c claim) bool { return bytes(c) != bytes(highest) })
+	if len(s.values) > 0 {
+		bytes := func(c settingValue) int64 { return c.under(limit) }
+		highest := slices.MaxFunc(s.values, func(a, b settingValue) int { return cmp.Compare(bytes(a), bytes(b)) })
+		differ := slices.ContainsFunc(s.values, func(c settingValue) bool { return bytes(c) != bytes(highest) })
 		// The highest value is a share of the limit, but a fixed amount may be in force instead. A lower limit could fall below that
 		// amount.
-		hidesAmount := highest.share > 0 && slices.ContainsFunc(s.claims, func(c claim) bool { return c.bytes > 0 })
+		hidesAmount := highest.share > 0 && slices.ContainsFunc(s.values, func(c settingValue) bool { return c.bytes > 0 })
 		hasLargerCache := slices.ContainsFunc(s.hints, func(value string) bool {
-			c, ok := undescribedOption.claim(value)
+			c, ok := undescribedOption.parseValue(value)
 			return ok && bytes(c) > bytes(highest) && c.share < 1 && strings.Trim(value, "0123456789") != "" // A bare number may count anything.
 		})
 		if hidesAmount || hasLargerCache || limit > 0 && bytes(highest) > limit && (differ || !s.mayRaise) {
@@ -245,7 +245,7 @@ func (s *Spec) Setting(limit int64) recommender.Setting {
 // A much lower limit would shrink it though, perhaps below the data that it holds. So the least memory for it, FloorBytes, is just under
 // the limit at which the share reaches the maximum. Below that limit the setting follows the limit again, and usage decides how far both
 // may fall.
-func capped(setting recommender.Setting, c claim) recommender.Setting {
+func capped(setting recommender.Setting, c settingValue) recommender.Setting {
 	const justUnder = 0.9
 	setting.Mode = recommender.SettingFixed
 	setting.Heap = false // Its option takes no amount, so there is no value to advise.

@@ -190,7 +190,7 @@ func valueLength(text string) int {
 }
 
 // settingValue is how much memory an engine is told to use. With neither an amount nor a share, the engine has no maximum.
-type claim struct {
+type settingValue struct {
 	option *option // nil for the default
 	bytes  int64
 	share  float64 // of the limit
@@ -198,7 +198,7 @@ type claim struct {
 }
 
 // under returns the value in bytes under a memory limit.
-func (c claim) under(limit int64) int64 {
+func (c settingValue) under(limit int64) int64 {
 	if c.isCapped(limit) {
 		return c.most
 	}
@@ -206,24 +206,24 @@ func (c claim) under(limit int64) int64 {
 }
 
 // isCapped reports whether the value is a share that has reached its maximum under a memory limit.
-func (c claim) isCapped(limit int64) bool {
+func (c settingValue) isCapped(limit int64) bool {
 	return c.most > 0 && int64(c.share*float64(limit)) >= c.most
 }
 
 // parseValue parses a value of the option, such as 2G, 50% or 0.25.
-func (o *option) claim(value string) (claim, bool) {
+func (o *option) parseValue(value string) (settingValue, bool) {
 	number, isPercent := strings.CutSuffix(value, "%")
 	share, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
 	switch {
 	case value == "off":
-		return claim{option: o}, !o.isShare
+		return settingValue{option: o}, !o.isShare
 	case isPercent, o.isShare && share > 1: // Some engines take a percentage, and others a fraction.
-		return claim{option: o, share: share / 100}, err == nil && share > 0 && share <= 100
+		return settingValue{option: o, share: share / 100}, err == nil && share > 0 && share <= 100
 	case o.isShare, o.engine.unit == 1 && share > 0 && share < 1:
-		return claim{option: o, share: share}, err == nil && share > 0
+		return settingValue{option: o, share: share}, err == nil && share > 0
 	}
 	bytes, ok := parseAmount(value, o.engine.unit, o.engine.decimalUnits)
-	return claim{option: o, bytes: bytes}, ok && (bytes == 0 || isPlausible(bytes))
+	return settingValue{option: o, bytes: bytes}, ok && (bytes == 0 || isPlausible(bytes))
 }
 
 var amountPattern = regexp.MustCompile(`^(\d*\.?\d+) ?(([kmgt])i?b?|b)?$`)

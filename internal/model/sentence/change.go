@@ -156,7 +156,7 @@ func (c Change) why() string {
 }
 
 // byImportance orders changes: first those that are made for a shortage, and then by resource: memory, CPU, replicas.
-func byWeight(a, b Change) int {
+func byImportance(a, b Change) int {
 	rank := func(c Change) int {
 		place := [...]int{size.Memory: 0, size.CPU: 1, size.Replicas: 2}[c.Resource]
 		if reason.IsShortage(c.Cause.GetCode()) {
@@ -170,7 +170,7 @@ func byWeight(a, b Change) int {
 // effective returns the changes that change something, the most important first.
 func effective(changes []Change) []Change {
 	changes = slices.DeleteFunc(slices.Clone(changes), func(c Change) bool { return c.direction() == 0 })
-	slices.SortFunc(changes, byWeight)
+	slices.SortFunc(changes, byImportance)
 	return changes
 }
 

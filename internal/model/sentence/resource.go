@@ -18,8 +18,8 @@ import (
 // obstacle is what keeps the service from the recommended size.
 
 // status says what is happening to one resource of a service, or to one of its groups of replicas.
-type standing struct {
-	kind     standingKind
+type status struct {
+	kind     statusKind
 	change   Change // that is under way or held back
 	clause   string
 	obstacle string // the code of the obstacle; empty while the change is under way
@@ -27,11 +27,11 @@ type standing struct {
 }
 
 // statusKind orders statuses, the most important first.
-type standingKind int
+type statusKind int
 
 const (
-	shortAndBlocked standingKind = iota // it is short of the resource, and gets no more
-	underWay                            // the target changes it
+	shortAndBlocked statusKind = iota // it is short of the resource, and gets no more
+	underWay                          // the target changes it
 	raiseHeld
 	scaleDownHeld
 	scaleDownEstimated // too little is known to recommend it
@@ -39,7 +39,7 @@ const (
 )
 
 // statusOf returns the status of a resource. It returns false if the resource simply fits its usage.
-func standingOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ standing, ok bool) {
+func statusOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ status, ok bool) {
 	cause := CauseOf(r, resource)
 	target := changeTo(r, resource, r.GetTarget(), r.GetTargetLimits())
 	recommended := changeTo(r, resource, r.GetRecommended(), r.GetRecommendedLimits())
@@ -54,32 +54,32 @@ func standingOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ standin
 		if refusal := whyNotApplied(r, target.direction()); refusal != nil {
 			return heldBack(target, refusal).withUrgency(isUrgent), true
 		}
-		return standing{kind: underWay, change: target, clause: describeAll(progressive, []Change{target}), isUrgent: cause.GetUrgent()}, true
+		return status{kind: underWay, change: target, clause: describeAll(progressive, []Change{target}), isUrgent: cause.GetUrgent()}, true
 	case obstacle == nil:
-		return standing{}, false
+		return status{}, false
 	case StateOf(obstacle.GetCode()) == Limited:
 		return limited(target, obstacle).withUrgency(isUrgent), true
 	case recommended.direction() == up && resource == size.CPU && obstacle.GetCode() == reason.Autoscaled: // Nobody has to act.
 		clause := fmt.Sprintf("keeps %s, because its HPA adds replicas for more load", describeAmount(resource, target.From.Request))
-		return standing{kind: kept, change: target, clause: clause, obstacle: obstacle.GetCode()}, true
+		return status{kind: kept, change: target, clause: clause, obstacle: obstacle.GetCode()}, true
 	case recommended.direction() != 0:
 		if obstacle.GetCode() == reason.CoolDown && model.Constraint(r) != "" { // The rest of a change that was cut will be cut again.
 			obstacle = agentSays(r, reason.Constrained)
 		}
-		return heldBack(recommended, withMistake(r, obstacle)).withUrgency(isUrgent), true
+		return heldBack(recommended, withInvalidSetting(r, obstacle)).withUrgency(isUrgent), true
 	case estimate.direction() == down && cause.GetReason() != nil:
 		s := heldBack(estimate, obstacle)
 		s.kind = scaleDownEstimated
 		return s, true
 	default:
 		clause := fmt.Sprintf("keeps %s, because %s", describeAmount(resource, target.From.Request), obstacle.GetMessage())
-		return standing{kind: kept, change: target, clause: clause, obstacle: obstacle.GetCode()}, true
+		return status{kind: kept, change: target, clause: clause, obstacle: obstacle.GetCode()}, true
 	}
 }
 
 // withInvalidSetting adds a remark if the obstacle is the mode off or observe-only, and one of the team's settings is invalid. That setting
 // may be the one that was meant to turn sizing on.
-func withMistake(r *tidemarkv1.Recommendation, obstacle *tidemarkv1.Reason) *tidemarkv1.Reason {
+func withInvalidSetting(r *tidemarkv1.Recommendation, obstacle *tidemarkv1.Reason) *tidemarkv1.Reason {
 	isMode := obstacle.GetCode() == reason.Off || obstacle.GetCode() == reason.ObserveOnly
 	if !isMode || !model.HasReason(r, reason.TeamSettingInvalid) {
 		return obstacle
@@ -94,7 +94,7 @@ func isBriefSurge(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 }
 
 // waitRank is for sorting. It returns 1 if a scale-down waits for something that ends without anybody's help, and otherwise 0.
-func (s standing) passing() int {
+func (s status) waitRank() int {
 	if s.kind == scaleDownHeld && StateOf(s.obstacle) == Waiting {
 		return 1
 	}
@@ -102,19 +102,19 @@ func (s standing) passing() int {
 }
 
 // needsPerson reports whether a scale-down, which is only estimated, waits for somebody to supply what is unknown.
-func (s standing) needsPerson() bool {
+func (s status) needsPerson() bool {
 	return s.kind == scaleDownEstimated && StateOf(s.obstacle) == Blocked
 }
 
-func (s standing) withUrgency(isUrgent bool) standing {
+func (s status) withUrgency(isUrgent bool) status {
 	if isUrgent {
 		s.kind, s.isUrgent = shortAndBlocked, true
 	}
 	return s
 }
 
-func heldBack(c Change, obstacle *tidemarkv1.Reason) standing {
-	s := standing{kind: scaleDownHeld, change: c, obstacle: obstacle.GetCode(), clause: withObstacle(c.what(conditional), c.why(), obstacle)}
+func heldBack(c Change, obstacle *tidemarkv1.Reason) status {
+	s := status{kind: scaleDownHeld, change: c, obstacle: obstacle.GetCode(), clause: withObstacle(c.what(conditional), c.why(), obstacle)}
 	if c.direction() == up {
 		s.kind = raiseHeld
 	}
@@ -122,8 +122,8 @@ func heldBack(c Change, obstacle *tidemarkv1.Reason) standing {
 }
 
 // limited returns the status of a resource that is at the policy's maximum, or at a cap on raises.
-func limited(c Change, obstacle *tidemarkv1.Reason) standing {
-	s := standing{kind: raiseHeld, change: c, obstacle: obstacle.GetCode(), clause: obstacle.GetMessage()}
+func limited(c Change, obstacle *tidemarkv1.Reason) status {
+	s := status{kind: raiseHeld, change: c, obstacle: obstacle.GetCode(), clause: obstacle.GetMessage()}
 	if c.Cause != nil {
 		s.clause = withObstacle("needs more "+c.Resource.String(), c.Cause.GetMessage(), obstacle)
 	}
@@ -183,14 +183,14 @@ func firstReason(r *tidemarkv1.Recommendation, meets func(code string) bool) *ti
 }
 
 // statusOfGroup returns the status of a group. It returns false if the group has the recommended size.
-func standingOfGroup(r *tidemarkv1.Recommendation, g *tidemarkv1.Group) (_ standing, ok bool) {
+func statusOfGroup(r *tidemarkv1.Recommendation, g *tidemarkv1.Group) (_ status, ok bool) {
 	current, next := model.SizeFromAPI(g.GetCurrent()), model.SizeFromAPI(g.GetTarget())
 	obstacle := whyNotApplied(r, cmp.Compare(next.Replicas, current.Replicas))
 	if next == current {
 		next = model.SizeFromAPI(g.GetRecommended())
 		obstacle = firstReason(r, func(code string) bool { return reason.IsWait(code) && code != reason.BaseKept })
 		if next == current || obstacle == nil {
-			return standing{}, false
+			return status{}, false
 		}
 	}
 	what := fmt.Sprintf("the group %s from %d to %s", quote(g.GetName()), current.Replicas, describeAmount(size.Replicas, next.Replicas))
@@ -203,10 +203,10 @@ func standingOfGroup(r *tidemarkv1.Recommendation, g *tidemarkv1.Group) (_ stand
 	case next.Replicas < current.Replicas:
 		code = reason.NeedsLessReplicas
 	}
-	cause := cmp.Or(firstReason(r, func(other string) bool { return other == code }), firstReason(r, reason.IsPlanned), clauseOf(reason.PolicySize, ""))
+	cause := cmp.Or(firstReason(r, func(other string) bool { return other == code }), firstReason(r, reason.IsOverride), clauseOf(reason.PolicySize, ""))
 	change := Change{Resource: size.Replicas, Cause: cause}
 	if obstacle != nil {
-		return standing{kind: scaleDownHeld, change: change, obstacle: obstacle.GetCode(), clause: withObstacle("would scale "+what, cause.GetMessage(), obstacle)}, true
+		return status{kind: scaleDownHeld, change: change, obstacle: obstacle.GetCode(), clause: withObstacle("would scale "+what, cause.GetMessage(), obstacle)}, true
 	}
-	return standing{kind: underWay, change: change, clause: "scaling " + what + ", because " + cause.GetMessage()}, true
+	return status{kind: underWay, change: change, clause: "scaling " + what + ", because " + cause.GetMessage()}, true
 }

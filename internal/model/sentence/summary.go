@@ -62,9 +62,9 @@ func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	if summary := withoutDecision(r); summary != nil {
 		return summary
 	}
-	all := standings(r)
+	all := statuses(r)
 	if len(all) > 0 && all[0].isUrgent { // A rescue, or its obstacle, also explains why replicas are down.
-		summary := ofStandings(r, all)
+		summary := ofStatuses(r, all)
 		if summary.GetState() == Observing && stateOfModes(r.GetModes()) == Off { // It has opted out, and is observed only for exports.
 			summary.State = Off
 		}
@@ -75,7 +75,7 @@ func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	}
 	summary := ofSteady(r, all)
 	if summary == nil {
-		summary = ofStandings(r, all)
+		summary = ofStatuses(r, all)
 	}
 	if summary.GetState() != Resizing {
 		summary.State = cmp.Or(stateOfModes(r.GetModes()), summary.GetState())
@@ -94,7 +94,7 @@ func Remarks(r *tidemarkv1.Recommendation) (sentences []string) {
 	if withoutDecision(r) != nil {
 		return nil
 	}
-	for _, s := range standings(r) {
+	for _, s := range statuses(r) {
 		switch {
 		case s.kind == underWay && s.change.direction() != 0 && !summary.GetRescueBlocked(): // All resources of a target share one sentence.
 		case s.kind == underWay && summary.GetState() == Blocked: // An agent objects to the target, which a preview does not show.
@@ -156,27 +156,27 @@ func keepsSize(state string, why *tidemarkv1.Reason) *tidemarkv1.Summary {
 }
 
 // statuses returns the status of each resource and group of a service, the most important first.
-func standings(r *tidemarkv1.Recommendation) (all []standing) {
+func statuses(r *tidemarkv1.Recommendation) (all []status) {
 	for _, resource := range size.Resources {
-		if s, ok := standingOf(r, resource); ok {
+		if s, ok := statusOf(r, resource); ok {
 			all = append(all, s)
 		}
 	}
 	for _, g := range r.GetGroups() {
-		if s, ok := standingOfGroup(r, g); ok {
+		if s, ok := statusOfGroup(r, g); ok {
 			all = append(all, s)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b standing) int {
-		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.passing(), b.passing()), byWeight(a.change, b.change))
+	slices.SortStableFunc(all, func(a, b status) int {
+		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.waitRank(), b.waitRank()), byImportance(a.change, b.change))
 	})
 	return all
 }
 
 // ofStatuses returns the summary for the first status. Resources that change together share its sentence.
-func ofStandings(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary {
+func ofStatuses(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 	first := all[0]
-	if i := slices.IndexFunc(all, standing.needsPerson); i >= 0 && first.passing() > 0 {
+	if i := slices.IndexFunc(all, status.needsPerson); i >= 0 && first.waitRank() > 0 {
 		first = all[i] // The state names the obstacle that will last, also if its scale-down is only an estimate.
 	}
 	if first.kind != underWay {
@@ -224,7 +224,7 @@ func ofOutage(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 
 // ofSteady returns a summary that explains the present size of a service. It returns nil if a change that is under way or held back matters
 // more.
-func ofSteady(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary {
+func ofSteady(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 	if len(all) > 0 && all[0].kind <= raiseHeld {
 		return nil
 	}
@@ -242,7 +242,7 @@ func ofSteady(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary 
 		return newSummary(Off, reason.Off, "sizing is turned off, so new pods get the size in its manifest")
 	}
 	if last := r.GetLastChange(); explainsSize(r, all) {
-		if len(all) > 0 && all[0].kind == scaleDownHeld && all[0].passing() == 0 { // The state names the obstacle that will last.
+		if len(all) > 0 && all[0].kind == scaleDownHeld && all[0].waitRank() == 0 { // The state names the obstacle that will last.
 			return &tidemarkv1.Summary{State: StateOf(all[0].obstacle), Code: all[0].obstacle, Sentence: last.GetSentence() + " " + finish(all[0].clause)}
 		}
 		return &tidemarkv1.Summary{State: Sized, Code: last.GetCode(), Sentence: last.GetSentence()}
@@ -278,20 +278,20 @@ func ofSteady(r *tidemarkv1.Recommendation, all []standing) *tidemarkv1.Summary 
 }
 
 // explainsSize reports whether the last change is the best answer to why a service has its size.
-func explainsSize(r *tidemarkv1.Recommendation, all []standing) bool {
+func explainsSize(r *tidemarkv1.Recommendation, all []status) bool {
 	code := r.GetLastChange().GetCode()
 	if code == "" || stateOfModes(r.GetModes()) != "" {
 		return false // Tidemark has not chosen the size, or no longer answers for it.
 	}
 	// People look right after a rescue or after they have set a minimum. A scale-down that has to wait is then beside the point.
-	isAskedAbout := reason.IsOutOfMemory(code) || reason.IsShortage(code) || reason.IsPlanned(code)
+	isAskedAbout := reason.IsOutOfMemory(code) || reason.IsShortage(code) || reason.IsOverride(code)
 	// A pin or a minimum has made the last change. It explains the size only if it still keeps that size, which the loop finds out.
-	isOverrideOver := reason.IsPlanned(code) && !reason.IsWayBack(code)
+	isOverrideOver := reason.IsOverride(code) && !reason.IsRevert(code)
 	for _, s := range all {
 		switch state := StateOf(s.obstacle); {
 		case s.kind == kept && s.obstacle == code:
 			isOverrideOver = false
-		case s.kind == kept && reason.IsPlanned(s.obstacle): // Somebody has set another pin or minimum since.
+		case s.kind == kept && reason.IsOverride(s.obstacle): // Somebody has set another pin or minimum since.
 			return false
 		case s.kind == kept:
 		case !isAskedAbout:

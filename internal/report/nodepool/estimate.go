@@ -117,7 +117,7 @@ func (p *pricedPool) estimate(sizes Sizes, copies map[*Pod]int, prices Prices) (
 // types.
 func (p *pricedPool) strategies(prices Prices) (sameTypes, anyType strategy) {
 	present := p.presentTypes()
-	return strategy{types: present, order: emptiestFirst, removesFirst: true}, strategy{types: withUsualTypes(present, prices), order: dearestPerPodFirst}
+	return strategy{types: present, order: emptiestFirst, removesFirst: true}, strategy{types: withUsualTypes(present, prices), order: mostExpensivePerPodFirst}
 }
 
 // countCopies returns how many further pods like each one the recommended replicas add, or -1 for a pod that they remove.

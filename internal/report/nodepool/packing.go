@@ -153,9 +153,9 @@ type strategy struct {
 // emptiestFirst is the order of the Cluster Autoscaler.
 func emptiestFirst(a, b *bin) int { return cmp.Compare(a.fullness(), b.fullness()) }
 
-// dearestPerPodFirst is the order of Karpenter. It replaces a large node that is half empty while the small ones can still take a part
+// mostExpensivePerPodFirst is the order of Karpenter. It replaces a large node that is half empty while the small ones can still take a part
 // of its pods. If the small ones went first, they would fill the large one, which then stays.
-func dearestPerPodFirst(a, b *bin) int {
+func mostExpensivePerPodFirst(a, b *bin) int {
 	perPod := func(b *bin) float64 { return b.nodeType.weight / float64(1+len(b.items)) }
 	return cmp.Compare(perPod(b), perPod(a))
 }

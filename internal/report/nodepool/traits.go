@@ -47,9 +47,9 @@ var (
 		newKey("kubernetes.io/arch"), newKey("kubernetes.io/os"), newKey("karpenter.sh/capacity-type"), newKey("eks.amazonaws.com/capacityType"),
 	}
 
-	// passingTaint matches the taints that say what state a node is in, and not what it is for.
-	passingTaint = regexp.MustCompile(`^(node\.(cloudprovider\.)?kubernetes\.io|karpenter\.sh)/|ClusterAutoscaler$|not-ready$`)
-	accelerator  = regexp.MustCompile(`^(nvidia.com.|amd.com.gpu|gpu.intel.com.|google.com.tpu|aws.amazon.com.neuron|habana.ai.)`)
+	// transientTaint matches the taints that say what state a node is in, and not what it is for.
+	transientTaint = regexp.MustCompile(`^(node\.(cloudprovider\.)?kubernetes\.io|karpenter\.sh)/|ClusterAutoscaler$|not-ready$`)
+	accelerator    = regexp.MustCompile(`^(nvidia.com.|amd.com.gpu|gpu.intel.com.|google.com.tpu|aws.amazon.com.neuron|habana.ai.)`)
 	// providerZone matches aws:///ZONE/INSTANCE and gce://PROJECT/ZONE/INSTANCE.
 	providerZone = regexp.MustCompile(`^(?:aws|gce)://[^/]*/([^/]+)/`)
 )
@@ -117,7 +117,7 @@ func (t Traits) Class() string {
 
 func (t Traits) lastingTaints() (taints []string) {
 	for _, taint := range t.Taints {
-		if !passingTaint.MatchString(taint.Key) {
+		if !transientTaint.MatchString(taint.Key) {
 			taints = append(taints, strings.TrimSuffix(taint.Key+"="+taint.Value, "="))
 		}
 	}

@@ -53,7 +53,7 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 
 // NextGroupChange implements recommender.GroupRule. The advice is the number of replicas of the first group. Once that group has them, any other group
 // is removed.
-func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
+func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
 	if why := r.checkAge(h); why != "" {
 		return recommender.GroupNeed{Unknown: true, Why: why}
 	}

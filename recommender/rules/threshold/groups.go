@@ -21,7 +21,7 @@ import (
 // CPU is the usage of base and groups together, as a share of what they have now. The load does not depend on how many replicas
 // share it, so usage from before the last change counts, and the next step need not wait for new usage. Memory is that of the
 // fullest replica, which says nothing about the time after a change.
-func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
+func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
 	if h.Current.CPUMillis == 0 || h.Current.MemoryBytes == 0 || h.Current.Replicas == 0 {
 		return recommender.GroupNeed{Unknown: true, Why: "its current requests or replicas are unknown"}
 	}
@@ -33,9 +33,9 @@ func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommende
 	why := fmt.Sprintf("in the last %.0f minutes it used %s, groups included", end.Sub(begin).Minutes(), describe(l.cpu, l.memory))
 	switch {
 	case l.cpu.above():
-		return l.addReplicas(h, firstWithRoom(h, groups, r.CPUTemplates), l.cpu, why)
+		return l.addReplicas(h, firstBelowMaximum(h, groups, r.CPUTemplates), l.cpu, why)
 	case l.memory.above() && !l.hasChanged:
-		return l.addReplicas(h, firstWithRoom(h, groups, r.MemoryTemplates), l.memory, why)
+		return l.addReplicas(h, firstBelowMaximum(h, groups, r.MemoryTemplates), l.memory, why)
 	}
 	last := r.lastFilled(h, groups)
 	if last == "" || r.CPU.Min == 0 && r.Memory.Min == 0 || !l.isLowWithout(h.Groups[last].Current) {
@@ -48,7 +48,7 @@ func (r Rule) Plan(h *recommender.History, groups recommender.Groups) recommende
 }
 
 // templatesToFill returns the templates that a threshold fills, in order.
-func choice(groups recommender.Groups, names []string) []string {
+func templatesToFill(groups recommender.Groups, names []string) []string {
 	if len(names) > 0 {
 		return names
 	}
@@ -59,8 +59,8 @@ func choice(groups recommender.Groups, names []string) []string {
 }
 
 // firstBelowMaximum returns the first template whose group is below its maximum, or else the last one.
-func firstWithRoom(h *recommender.History, groups recommender.Groups, names []string) (template recommender.Template) {
-	for _, name := range choice(groups, names) {
+func firstBelowMaximum(h *recommender.History, groups recommender.Groups, names []string) (template recommender.Template) {
+	for _, name := range templatesToFill(groups, names) {
 		template, _ = groups.Template(name)
 		if template.MaxReplicas == 0 || h.GroupReplicas(name) < template.MaxReplicas {
 			break
@@ -85,10 +85,10 @@ func (l load) addReplicas(h *recommender.History, template recommender.Template,
 func (r Rule) lastFilled(h *recommender.History, groups recommender.Groups) string {
 	var order []string
 	if r.CPU.Max > 0 {
-		order = choice(groups, r.CPUTemplates)
+		order = templatesToFill(groups, r.CPUTemplates)
 	}
 	if r.Memory.Max > 0 {
-		order = slices.Concat(order, choice(groups, r.MemoryTemplates))
+		order = slices.Concat(order, templatesToFill(groups, r.MemoryTemplates))
 	}
 	last, place := "", -1
 	for _, name := range slices.Sorted(maps.Keys(h.Groups)) {

@@ -88,7 +88,7 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		return
 	}
 	need.Set(size.CPU, used, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
-	if r.NoiseHeadroom > 0 && h.NeedsCPURoom() {
+	if r.NoiseHeadroom > 0 && h.NeedsCPUHeadroom() {
 		r.CPUHeadroom, r.NoiseHeadroom = max(r.CPUHeadroom, roomyHeadroom), 0
 	}
 	if r.CPUHeadroom > 0 {

@@ -69,7 +69,7 @@ func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest
 		return nil, err
 	}
 	var runs []*tidemarkv1.Run
-	for _, run := range slices.DeleteFunc(stored, isFromAhead) {
+	for _, run := range slices.DeleteFunc(stored, isDatedInFuture) {
 		run.Resumable = isLost(run)
 		if run.GetResumable() {
 			run.State = tidemarkv1.RunState_RUN_STATE_LOST
@@ -142,7 +142,7 @@ func isLost(run *tidemarkv1.Run) bool {
 
 // isDatedInFuture reports whether a run was recorded while a clock was ahead. Such a run is ignored, because otherwise nobody could claim a
 // slot until the run's time has come. The exception is a run of a past slot that is still under way, as its next report corrects the time.
-func isFromAhead(run *tidemarkv1.Run) bool {
+func isDatedInFuture(run *tidemarkv1.Run) bool {
 	isUnderWay := isRunning(run) && !model.IsAhead(run.GetSlotTime().AsTime())
 	return model.IsAhead(run.GetReportTime().AsTime()) && !isUnderWay
 }
@@ -191,11 +191,11 @@ func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRe
 		return nil, err
 	}
 	for _, run := range stored {
-		if isFromAhead(run) && sameSlot(run, report) {
+		if isDatedInFuture(run) && sameSlot(run, report) {
 			report.Revision = run.GetRevision() // The report takes its place.
 		}
 	}
-	known := slices.DeleteFunc(stored, isFromAhead)
+	known := slices.DeleteFunc(stored, isDatedInFuture)
 	if request.GetNextSlotOnly() {
 		return r.setNextSlot(ctx, known, report)
 	}

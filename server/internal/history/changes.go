@@ -167,7 +167,7 @@ func (l *changeList) add(change clickhouse.Revision) {
 // announced holds the amounts that the feed has last listed for a service. An amount of 0 has not been listed.
 type announced struct {
 	current, recommended, target size.Size
-	settled                      int64  // the revision since which no change is pending, or 0
+	unchangedSince               int64  // the revision since which no change is pending, or 0
 	codes                        string // of the latest revision that asked for a change
 }
 
@@ -189,11 +189,11 @@ func (a *announced) applied(r *clickhouse.Revision) (made clickhouse.Revision, o
 // the replicas all the time while the same change of memory is pending.
 func (a *announced) update(r *clickhouse.Revision) (isNews bool) {
 	if r.Recommended == r.Current && r.Target == r.Current {
-		a.settled = cmp.Or(a.settled, r.Number)
-	} else if a.settled != 0 && r.Number-a.settled > forgetAfter.Microseconds() {
+		a.unchangedSince = cmp.Or(a.unchangedSince, r.Number)
+	} else if a.unchangedSince != 0 && r.Number-a.unchangedSince > forgetAfter.Microseconds() {
 		*a = announced{}
 	} else {
-		a.settled = 0
+		a.unchangedSince = 0
 	}
 	for _, resource := range size.Resources {
 		current := r.Current.Get(resource)
@@ -212,7 +212,7 @@ func (a *announced) update(r *clickhouse.Revision) (isNews bool) {
 		announce(&a.target, r.Target)
 	}
 	a.current = r.Current
-	if a.settled == 0 {
+	if a.unchangedSince == 0 {
 		a.codes = unique.Make(r.Codes).Value() // Most services have the same.
 	}
 	return isNews

@@ -75,7 +75,7 @@ func replaces(report, other *tidemarkv1.Component) bool {
 }
 
 // checkComponentLimit returns ErrTooManyComponents if a name is new, and its set of tenants already has maxComponents.
-func (c *Components) checkRoom(name string) error {
+func (c *Components) checkComponentLimit(name string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.reports[name] != nil {

@@ -59,7 +59,7 @@ type Service struct {
 	repeats     repeats
 	mistakes    mistakes
 	refusals    refusals
-	doubts      doubts
+	unconfirmed unconfirmedSizes
 	signalKinds signalKinds
 }
 
@@ -99,7 +99,7 @@ func (s *Service) Expire() {
 	s.claims.expire()
 	s.mistakes.expire()
 	s.refusals.expire()
-	s.expireDoubts()
+	s.expireUnconfirmed()
 }
 
 // WriteSamples stores settings and samples, and enqueues the services that have a signal, such as an OOM kill, among the samples. If the
@@ -120,12 +120,12 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 		}
 	}
 	if len(urgent) == len(samples) { // Other samples might change the usage.
-		s.readAhead(ctx, urgent)
+		s.prefetchUsage(ctx, urgent)
 	}
 	if err := s.tables.SaveSamples(ctx, samples); err != nil {
 		return nil, err
 	}
-	s.hurrySizes(ctx, slices.Concat(urgent, surging))
+	s.flushWaitingSizes(ctx, slices.Concat(urgent, surging))
 	// A service without a size is evaluated when it gets one.
 	if err := s.worker.Find(ctx, slices.Concat(urgent, surging)...); err != nil && !errors.Is(err, state.ErrNotFound) {
 		return nil, err
@@ -150,13 +150,13 @@ func (s *Service) enqueueOutgrown(samples []model.Sample) {
 
 // prefetchUsage starts to read the usage of a service while its signals are being stored, so that its evaluation ends sooner. It does
 // nothing if the signals are of several services, because those are read together as a batch.
-func (s *Service) readAhead(ctx context.Context, services []string) {
-	tables, ok := s.tables.(interface{ ReadAhead(context.Context, string) })
+func (s *Service) prefetchUsage(ctx context.Context, services []string) {
+	tables, ok := s.tables.(interface{ Prefetch(context.Context, string) })
 	if !ok || len(slices.Compact(slices.Clone(services))) != 1 {
 		return
 	}
 	if s.worker.State.Has(services[0]) {
-		tables.ReadAhead(ctx, services[0])
+		tables.Prefetch(ctx, services[0])
 	}
 }
 
@@ -234,7 +234,7 @@ func (s *Service) ReportComponent(
 	component := request.GetComponent()
 	tenants := scope.FromContext(ctx)
 	name := tenants.Qualify(component.GetName())
-	if err := cmp.Or(tenants.CheckName(component.GetName()), s.components.checkRoom(name)); err != nil {
+	if err := cmp.Or(tenants.CheckName(component.GetName()), s.components.checkComponentLimit(name)); err != nil {
 		return nil, err
 	}
 	component.Name, component.ReportTime = name, timestamppb.Now()

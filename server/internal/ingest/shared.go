@@ -66,7 +66,7 @@ func (s *Service) confirmsRoutineTarget(row model.Service) bool {
 
 // flushWaitingSizes makes the calls that wait with sizes of these services store them now, so that their signals are evaluated with the new
 // sizes. Asking for the lock of the services is what ends that wait.
-func (s *Service) hurrySizes(ctx context.Context, services []string) {
+func (s *Service) flushWaitingSizes(ctx context.Context, services []string) {
 	ctx, cancel := context.WithTimeout(ctx, hurryTimeout)
 	defer cancel()
 	if lock, err := s.locks.lock(ctx, services...); err == nil {

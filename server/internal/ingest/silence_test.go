@@ -50,9 +50,9 @@ func TestComponentsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 	}
 	components := &Components{}
 	components.update(reports...)
-	require.ErrorContains(t, components.checkRoom("agent new (tenants shop)"), "limit of 2000")
-	require.NoError(t, components.checkRoom("agent 0 (tenants shop)"))
-	require.NoError(t, components.checkRoom("agent new"))
+	require.ErrorContains(t, components.checkComponentLimit("agent new (tenants shop)"), "limit of 2000")
+	require.NoError(t, components.checkComponentLimit("agent 0 (tenants shop)"))
+	require.NoError(t, components.checkComponentLimit("agent new"))
 }
 
 func TestKindDecidesWhetherSilenceIsAProblem(t *testing.T) {

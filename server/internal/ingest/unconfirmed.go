@@ -31,13 +31,13 @@ const (
 )
 
 // unconfirmedSizes holds the services whose stored size may be outdated. The zero value is ready for concurrent use.
-type doubts struct {
+type unconfirmedSizes struct {
 	mu       sync.Mutex
-	services map[string]*doubt
+	services map[string]*unconfirmedSize
 }
 
 // unconfirmedSize is the wait for one service's size to be confirmed.
-type doubt struct {
+type unconfirmedSize struct {
 	since, until time.Time
 	source       string    // the component that is waited for, if the size is from one
 	isForLag     bool      // it ends when the replica has caught up
@@ -46,7 +46,7 @@ type doubt struct {
 
 // MarkRestoredUnconfirmed marks a size as unconfirmed if its row arrived before the tables were restored, or if the previous server had
 // marked it so. restored is zero if there was no restore. Call it before the server answers calls.
-func (s *Service) DoubtRestored(rows []model.Service, restored time.Time) {
+func (s *Service) MarkRestoredUnconfirmed(rows []model.Service, restored time.Time) {
 	sources := map[string]string{}
 	for _, row := range rows {
 		isOld := row.Time.Before(restored.Add(-time.Second)) // A row that has just arrived is dated up to a second too early.
@@ -54,17 +54,17 @@ func (s *Service) DoubtRestored(rows []model.Service, restored time.Time) {
 			sources[row.Name] = cmp.Or(watcherOf(row), s.ifComponent(row.Source))
 		}
 	}
-	s.doubt(sources, doubt{})
+	s.markUnconfirmed(sources, unconfirmedSize{})
 }
 
 // MarkAllUnconfirmed marks the sizes of all services as unconfirmed, for as long as a ClickHouse replica is behind. It runs no query.
-func (s *Service) DoubtAll() {
+func (s *Service) MarkAllUnconfirmed() {
 	sources := map[string]string{}
 	for _, service := range s.worker.State.Names() {
 		sources[service] = cmp.Or(s.repeats.watcher(service), s.ifComponent(s.repeats.source(service)))
 	}
 	s.ForgetSizes() // The next reports of the sources then supply the sizes that the replica lacks.
-	s.doubt(sources, doubt{isForLag: true})
+	s.markUnconfirmed(sources, unconfirmedSize{isForLag: true})
 }
 
 // ifComponent returns the name of a source if that reports as a component, or did before the server started, and else "".
@@ -75,33 +75,33 @@ func (s *Service) ifComponent(source string) string {
 	return source
 }
 
-func (s *Service) doubt(sources map[string]string, base doubt) {
+func (s *Service) markUnconfirmed(sources map[string]string, base unconfirmedSize) {
 	base.since, base.until = time.Now(), time.Now().Add(repeatTime)
-	s.doubts.mu.Lock()
-	if s.doubts.services == nil {
-		s.doubts.services = map[string]*doubt{}
+	s.unconfirmed.mu.Lock()
+	if s.unconfirmed.services == nil {
+		s.unconfirmed.services = map[string]*unconfirmedSize{}
 	}
 	for service, source := range sources {
-		if earlier := s.doubts.services[service]; earlier == nil || !earlier.confirmed.IsZero() {
+		if earlier := s.unconfirmed.services[service]; earlier == nil || !earlier.confirmed.IsZero() {
 			d := base
 			d.source = source
-			s.doubts.services[service] = &d
+			s.unconfirmed.services[service] = &d
 		}
 	}
-	s.doubts.mu.Unlock()
+	s.unconfirmed.mu.Unlock()
 	s.worker.EnforceUnconfirmed(slices.Collect(maps.Keys(sources)))
 }
 
 // confirm marks the size of a service as confirmed by a report, unless the report is from before the size became unconfirmed. The reported
 // size must already be in the tables.
 func (s *Service) confirm(service string, reported time.Time) {
-	s.doubts.mu.Lock()
-	d := s.doubts.services[service]
+	s.unconfirmed.mu.Lock()
+	d := s.unconfirmed.services[service]
 	isNews := d != nil && d.confirmed.IsZero() && !reported.Before(d.since)
 	if isNews {
 		d.confirmed = time.Now()
 	}
-	s.doubts.mu.Unlock()
+	s.unconfirmed.mu.Unlock()
 	if isNews {
 		s.worker.Enqueue(queue.Periodic, service)
 	}
@@ -109,14 +109,14 @@ func (s *Service) confirm(service string, reported time.Time) {
 
 // EndLag confirms the sizes that MarkAllUnconfirmed has marked, as the tables have all rows again.
 func (s *Service) EndLag() {
-	s.confirmWhere(func(d *doubt) bool { return d.isForLag })
+	s.confirmWhere(func(d *unconfirmedSize) bool { return d.isForLag })
 }
 
 // expireUnconfirmed ends the wait for sources that do not repeat their sizes. For a source that reports as a component, repeatTime begins
 // only when that source has reported again.
-func (s *Service) expireDoubts() {
+func (s *Service) expireUnconfirmed() {
 	now := time.Now()
-	s.confirmWhere(func(d *doubt) bool {
+	s.confirmWhere(func(d *unconfirmedSize) bool {
 		if d.source != "" && s.components.get(d.source).GetReportTime().AsTime().Before(d.since) {
 			d.until = now.Add(repeatTime)
 		}
@@ -125,26 +125,26 @@ func (s *Service) expireDoubts() {
 }
 
 // confirmWhere confirms the sizes that meet a condition, and forgets those that were confirmed long ago.
-func (s *Service) confirmWhere(isOver func(*doubt) bool) {
+func (s *Service) confirmWhere(isOver func(*unconfirmedSize) bool) {
 	var ended []string
-	s.doubts.mu.Lock()
-	for service, d := range s.doubts.services {
+	s.unconfirmed.mu.Lock()
+	for service, d := range s.unconfirmed.services {
 		switch {
 		case d.confirmed.IsZero() && isOver(d):
 			d.confirmed, ended = time.Now(), append(ended, service)
 		case !d.confirmed.IsZero() && time.Since(d.confirmed) > longestRead:
-			delete(s.doubts.services, service)
+			delete(s.unconfirmed.services, service)
 		}
 	}
-	s.doubts.mu.Unlock()
+	s.unconfirmed.mu.Unlock()
 	s.worker.Enqueue(queue.Periodic, ended...)
 }
 
 // IsUnconfirmed reports whether the size in a history may be outdated.
 func (s *Service) IsUnconfirmed(service string, h *model.History) bool {
-	s.doubts.mu.Lock()
-	defer s.doubts.mu.Unlock()
-	d := s.doubts.services[service]
+	s.unconfirmed.mu.Lock()
+	defer s.unconfirmed.mu.Unlock()
+	d := s.unconfirmed.services[service]
 	if d == nil {
 		return false
 	}

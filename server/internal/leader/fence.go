@@ -83,10 +83,10 @@ func (f *Fence) checkTable(ctx context.Context) error {
 	switch {
 	case errors.Is(err, clickhouse.ErrSetup):
 		return nil // The table or a grant is missing, as the status says. To refuse would stop all rescues until the Lease is renewed.
-	case err == nil, errors.Is(err, ErrDeposed), errors.Is(err, clickhouse.ErrAway):
+	case err == nil, errors.Is(err, ErrDeposed), errors.Is(err, clickhouse.ErrUnavailable):
 		return err
 	default:
-		return fmt.Errorf("%w: it is unknown whether another server leads: %w", clickhouse.ErrAway, err)
+		return fmt.Errorf("%w: it is unknown whether another server leads: %w", clickhouse.ErrUnavailable, err)
 	}
 }
 

@@ -82,8 +82,8 @@ func TestOnlyANewServerWithTheSameLeaseIsASuccessor(t *testing.T) {
 		"another Lease":                  {later: clickhouse.Server{ID: "other", Lease: "ns/two"}},
 		"no election":                    {later: clickhouse.Server{ID: "other"}},
 		"the Lease shows a successor":    {isDeposed: true, want: leader.ErrDeposed},
-		"ClickHouse is away":             {fault: clickhouse.ErrAway, want: clickhouse.ErrAway},
-		"ClickHouse rejects the query":   {fault: clickhouse.ErrQuery, want: clickhouse.ErrAway},
+		"ClickHouse is away":             {fault: clickhouse.ErrUnavailable, want: clickhouse.ErrUnavailable},
+		"ClickHouse rejects the query":   {fault: clickhouse.ErrQuery, want: clickhouse.ErrUnavailable},
 		"the table or its grant is gone": {fault: clickhouse.ErrSetup},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -36,7 +36,7 @@ type serviceRows struct {
 	sizes  []sizeRow // oldest first; never empty
 	usage  []recommender.Slot
 	kills  []recommender.Signal
-	surges []recommender.Trouble
+	surges []recommender.Incident
 }
 
 type sizeRow struct {
@@ -149,11 +149,11 @@ func (t *Tables) Kill(service string) {
 }
 
 // Surge says that a replica of a service is short of CPU. The kind says what the amount is.
-func (t *Tables) Surge(service string, kind recommender.TroubleKind, cpuMillis int64) {
+func (t *Tables) Surge(service string, kind recommender.IncidentKind, cpuMillis int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	rows := t.services[service]
-	rows.surges = append(rows.surges, recommender.Trouble{Kind: kind, Time: time.Now(), CPUMillis: cpuMillis})
+	rows.surges = append(rows.surges, recommender.Incident{Kind: kind, Time: time.Now(), CPUMillis: cpuMillis})
 }
 
 // Histories implements server.Tables.
@@ -190,7 +190,7 @@ func (r *serviceRows) history(now time.Time) *storage.History {
 	}
 	for _, surge := range r.surges {
 		if now.Sub(surge.Time) <= recommender.Window {
-			h.Trouble, h.SurgeArrival = append(h.Trouble, surge), surge.Time
+			h.Incidents, h.SurgeArrival = append(h.Incidents, surge), surge.Time
 		}
 	}
 	return h

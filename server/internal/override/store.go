@@ -70,7 +70,7 @@ func (s *Store) Save(ctx context.Context, choose func(*Set) ([]*model.Override, 
 		s.set.Store(s.Set().With(overrides))
 		return nil
 	}
-	if !errors.Is(err, clickhouse.ErrAway) && !clickhouse.IsOverload(err) {
+	if !errors.Is(err, clickhouse.ErrUnavailable) && !clickhouse.IsOverload(err) {
 		return err // ClickHouse has refused the rows.
 	}
 	if s.wereStored(ctx, overrides) {
@@ -104,7 +104,7 @@ func (s *Store) Refresh(ctx context.Context) error {
 	}
 	defer s.lock.Release(1)
 	err := s.read(ctx)
-	if err == nil || errors.Is(err, clickhouse.ErrAway) || ctx.Err() != nil {
+	if err == nil || errors.Is(err, clickhouse.ErrUnavailable) || ctx.Err() != nil {
 		return err
 	}
 	if known := s.Set(); !known.IsIncomplete() {

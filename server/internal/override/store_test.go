@@ -31,7 +31,7 @@ func (t *lossyTable) SaveOverrides(ctx context.Context, overrides []*model.Overr
 			return err
 		}
 	}
-	return fmt.Errorf("%w: the connection was reset", clickhouse.ErrAway)
+	return fmt.Errorf("%w: the connection was reset", clickhouse.ErrUnavailable)
 }
 
 func hold(id string, start, end time.Time) *model.Override {

@@ -71,7 +71,7 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	main, _ := model.MainService(pin.Service, h.Workload)
 	pin.Start, pin.Created.Time = h.Now, h.Now
 	set := s.store.Set()
-	overrides := slices.Concat(set.Of(pin.Service, main), redatePinsFromAhead(set, &pin), []*model.Override{&pin})
+	overrides := slices.Concat(set.Of(pin.Service, main), redateFuturePins(set, &pin), []*model.Override{&pin})
 	r, err := s.worker.PreviewWith(pin.Service, h, override.NewSet(overrides))
 	if err != nil {
 		return nil, err

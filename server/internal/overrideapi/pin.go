@@ -192,9 +192,9 @@ func (s *Service) pinEach(
 	}
 	result.Warnings = slices.Concat(warnings, nameFirst(left), result.GetWarnings())
 	result.TotalServices = int32(len(pins))
-	return result, s.commit(ctx, options.isDryRun, result, func(set *override.Set, overrides *plan) error {
+	return result, s.commit(ctx, options.isDryRun, result, func(set *override.Set, overrides *callOverrides) error {
 		for _, pin := range pins {
-			redated := redatePinsFromAhead(set, pin)
+			redated := redateFuturePins(set, pin)
 			if len(redated) > 0 {
 				set, overrides.stored = set.With(redated), append(overrides.stored, redated...)
 			}
@@ -230,7 +230,7 @@ func isCutByBounds(p *recommender.Policy, pin recommender.Pin, target size.Size)
 // redateFuturePins handles pins that a server whose clock was ahead has dated in the future. They are in force already. But the pin that
 // began last decides, so they would win over a new pin for the same resource. The function returns copies of them that are dated just
 // before the new pin, in their old order.
-func redatePinsFromAhead(set *override.Set, pin *model.Override) (redated []*model.Override) {
+func redateFuturePins(set *override.Set, pin *model.Override) (redated []*model.Override) {
 	now := pin.Created.Time
 	for _, other := range slices.Backward(set.Of(pin.Service, pin.Service)) {
 		if competes(pin, other) && other.IsInForce(now) && other.Start.After(now) {

@@ -57,7 +57,7 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 			return nil
 		})
 	})
-	err = s.commit(ctx, request.GetDryRun(), result, func(set *override.Set, chosen *plan) error {
+	err = s.commit(ctx, request.GetDryRun(), result, func(set *override.Set, chosen *callOverrides) error {
 		released, _, err := s.chooseReleased(tenants, request, signature, set)
 		chosen.stored, chosen.listed = released, released
 		return err

@@ -15,16 +15,16 @@ import (
 const repeatTime = 5 * time.Minute
 
 // callOverrides has the overrides that a call stores, and those that it lists in its result.
-type plan struct{ stored, listed []*model.Override }
+type callOverrides struct{ stored, listed []*model.Override }
 
 // add adds a new override to the call. If it repeats an earlier override, it is dropped, and the earlier one is listed. But if it lasts
 // longer or has another effect, it replaces the earlier one. overruled has the services whose target the new override would change, as
 // after somebody has raised a pinned service by hand.
-func (c *plan) add(set *override.Set, o *model.Override, overruled map[string]bool) error {
+func (c *callOverrides) add(set *override.Set, o *model.Override, overruled map[string]bool) error {
 	earlier := findRepeated(set, o)
 	switch {
 	case earlier == nil:
-		if err := checkRoom(set, o); err != nil {
+		if err := checkOverrideLimit(set, o); err != nil {
 			return err
 		}
 	case overruled[o.Service], addsTo(o, earlier), hasLaterPin(set, earlier, o.Created.Time):

@@ -85,7 +85,7 @@ func (s *Service) Hold(ctx context.Context, request *tidemarkv1.HoldRequest) (*t
 	result := &tidemarkv1.OverrideResult{TotalServices: int32(len(services))}
 	addHoldEffects(result, services)
 	result.Warnings = []string{"A hold also stops rescues after an OOM kill; a pin does not. An agent finishes the step that it is in."}
-	err = s.commit(ctx, request.GetTerms().GetDryRun(), result, func(set *override.Set, chosen *plan) error {
+	err = s.commit(ctx, request.GetTerms().GetDryRun(), result, func(set *override.Set, chosen *callOverrides) error {
 		return chosen.add(set, &hold, nil)
 	})
 	return &tidemarkv1.HoldResponse{Result: result}, err
@@ -232,7 +232,7 @@ func readPeriod(terms *tidemarkv1.OverrideTerms, now time.Time) (start, end time
 func describeTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // checkOverrideLimit fails if a new override would exceed maxPerService or maxPatterns. Every evaluation goes through those overrides.
-func checkRoom(set *override.Set, o *model.Override) error {
+func checkOverrideLimit(set *override.Set, o *model.Override) error {
 	others, most, subject := set.Of(o.Service, o.Service), maxPerService, o.Service
 	if o.Service == "" {
 		others, most, subject = set.All(), maxPatterns, "patterns"
@@ -252,8 +252,8 @@ func checkRoom(set *override.Set, o *model.Override) error {
 }
 
 // commit stores the overrides that choose selects, puts them into force and lists them in the result. A dry run only lists them.
-func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.OverrideResult, choose func(*override.Set, *plan) error) error {
-	var chosen plan
+func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.OverrideResult, choose func(*override.Set, *callOverrides) error) error {
+	var chosen callOverrides
 	remember := func(set *override.Set) ([]*model.Override, error) {
 		err := choose(set, &chosen)
 		return chosen.stored, err
@@ -288,7 +288,7 @@ func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.
 // withClickHouse makes a call unless ClickHouse is known to be away, and says in its error what a person can do then.
 func (s *Service) withClickHouse(ctx context.Context, call func() error) error {
 	err := s.worker.Outage()
-	if !errors.Is(err, clickhouse.ErrAway) {
+	if !errors.Is(err, clickhouse.ErrUnavailable) {
 		err = call()
 	}
 	if !clickhouse.IsOutage(err) && !errors.Is(err, context.DeadlineExceeded) {

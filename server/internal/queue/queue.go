@@ -61,10 +61,10 @@ type item struct {
 	next    *Evaluation // that waits, or nil
 	running *Evaluation // or nil
 	// isPreemptible says that a more urgent request may take the service out of its running batch; see AllowPreemption.
-	isLent    bool
-	attempts  int // failures in a row
-	lastError error
-	index     int // in its lane of the tally, while it waits
+	isPreemptible bool
+	attempts      int // failures in a row
+	lastError     error
+	index         int // in its lane of the tally, while it waits
 }
 
 // Evaluation is one evaluation of a service. Everybody who asks for it before it begins gets the same one.
@@ -122,7 +122,7 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 		i.attempts = 0 // it had been given up
 	}
 	evaluation = i.request(time.Now(), trigger)
-	preempts := i.overtake()
+	preempts := i.preempt()
 	q.tally.add(i)
 	q.mu.Unlock()
 
@@ -151,15 +151,15 @@ func (i *item) keepsBackingOff(trigger Trigger) bool {
 
 // preempt takes a service out of its running batch if that is allowed and a more urgent request waits. The waiting evaluation then also
 // answers those who waited for the running one. If preempt returns true, the caller must tell the workqueue that the service is done.
-func (i *item) overtake() bool {
-	if !i.isLent || i.next == nil {
+func (i *item) preempt() bool {
+	if !i.isPreemptible || i.next == nil {
 		return false
 	}
 	if i.next.priority() >= i.running.priority() {
 		return false
 	}
 	go i.running.follow(i.request(i.next.Since, i.running.Triggers...))
-	i.running, i.isLent = nil, false
+	i.running, i.isPreemptible = nil, false
 	return true
 }
 
@@ -172,12 +172,12 @@ func (e *Evaluation) follow(other *Evaluation) {
 
 // AllowPreemption lets a more urgent request take its service out of a batch that a worker has taken. An OOM kill then need not wait while
 // hundreds of other services are read. EndPreemption must be called before a result is stored, and before Finish.
-func (q *Queue) Lend(batch map[string]*Evaluation) { q.setLent(batch, true) }
+func (q *Queue) AllowPreemption(batch map[string]*Evaluation) { q.setPreemptible(batch, true) }
 
 // EndPreemption ends AllowPreemption, and deletes the preempted services from the batch.
-func (q *Queue) Reclaim(batch map[string]*Evaluation) { q.setLent(batch, false) }
+func (q *Queue) EndPreemption(batch map[string]*Evaluation) { q.setPreemptible(batch, false) }
 
-func (q *Queue) setLent(batch map[string]*Evaluation, isPreemptible bool) {
+func (q *Queue) setPreemptible(batch map[string]*Evaluation, isPreemptible bool) {
 	var preempted []string
 	q.mu.Lock()
 	for service, evaluation := range batch {
@@ -186,12 +186,12 @@ func (q *Queue) setLent(batch map[string]*Evaluation, isPreemptible bool) {
 			delete(batch, service)
 			continue
 		}
-		i.isLent = isPreemptible
+		i.isPreemptible = isPreemptible
 		if i.next == nil {
 			continue
 		}
 		q.tally.remove(i)
-		if i.overtake() {
+		if i.preempt() {
 			preempted = append(preempted, service)
 			delete(batch, service)
 		}

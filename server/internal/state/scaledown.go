@@ -47,7 +47,7 @@ func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
 		if r.scaleDown == nil {
 			continue
 		}
-		r.scaleDown = r.scaleDown.notAhead()
+		r.scaleDown = r.scaleDown.withoutFutureTimes()
 		d := *r.scaleDown
 		d.Open = d.Open && !d.awaitsRelease
 		if d.Open || d.End.After(after) {
@@ -59,7 +59,7 @@ func (s *State) ScaleDowns(after time.Time) map[string]ScaleDown {
 
 // withoutFutureTimes returns d, or a corrected copy if a clock that was ahead has set its times. It does not change d, which others may be
 // reading.
-func (d *ScaleDown) notAhead() *ScaleDown {
+func (d *ScaleDown) withoutFutureTimes() *ScaleDown {
 	beginsAhead, endsAhead := model.IsAhead(d.Since), model.IsAhead(d.End.Add(-afterLoss))
 	if !beginsAhead && !endsAhead {
 		return d

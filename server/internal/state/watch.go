@@ -28,7 +28,7 @@ const (
 func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
-	known, resumed := s.enter(token)
+	known, resumed := s.resumePosition(token)
 	o := s.addWatcher(filter, resumed)
 	defer s.removeWatcher(o)
 	if resumed || filter.onlyChanges {
@@ -198,8 +198,8 @@ func (s *State) after(cursor int64) (records []namedRecord, head int64, changed 
 
 // resumePosition returns the revision from which a new watcher goes on. resumed is false if the watcher needs a snapshot, because its token
 // is invalid or too old, or comes from a server that went on after another one had taken over.
-func (s *State) enter(token string) (known int64, resumed bool) {
-	if s.isAhead(token) {
+func (s *State) resumePosition(token string) (known int64, resumed bool) {
+	if s.hasSeenUnknownRevisions(token) {
 		s.reissue()
 	}
 	s.mu.Lock()
@@ -217,7 +217,7 @@ func (s *State) enter(token string) (known int64, resumed bool) {
 
 // hasSeenUnknownRevisions reports whether the holder of a token may have revisions that this server has not loaded. That is so if the token
 // comes from another server that could not save all that it showed, or that went on after this one took over.
-func (s *State) isAhead(token string) bool {
+func (s *State) hasSeenUnknownRevisions(token string) bool {
 	if _, id, ok := strings.Cut(token, unsavedMark); ok {
 		return id != s.id
 	}

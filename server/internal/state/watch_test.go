@@ -33,7 +33,7 @@ type table struct {
 func (t *table) save(ctx context.Context, changes []model.Change) error {
 	time.Sleep(time.Duration(rand.IntN(20)) * time.Millisecond) // ClickHouse takes its time, not always the same
 	if t.fails && rand.IntN(10) == 0 {
-		return clickhouse.ErrAway
+		return clickhouse.ErrUnavailable
 	}
 	return t.SaveRecommendations(ctx, changes)
 }
@@ -206,7 +206,7 @@ func change(t *testing.T, ctx context.Context, s *state.State) {
 	s.Add([]model.Service{{Name: service, Size: size.Size{CPUMillis: 1000, MemoryBytes: 1 << 30, Replicas: 1}}})
 	labels := map[string]string{"tier": []string{"gold", "silver"}[rand.IntN(2)]}
 	answers := []state.Answer{answer(service, 1000*int32(1+rand.IntN(3)), labels)}
-	for errors.Is(s.Put(ctx, answers), clickhouse.ErrAway) { // as the worker does
+	for errors.Is(s.Put(ctx, answers), clickhouse.ErrUnavailable) { // as the worker does
 		time.Sleep(100 * time.Millisecond)
 	}
 }

@@ -97,7 +97,7 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 // lacksMemory reports whether a service should have more memory now. A raise for a pin or a minimum says nothing about its need.
 func lacksMemory(r *tidemarkv1.Recommendation) bool {
 	isOverride := slices.ContainsFunc(r.GetCauses(), func(cause *tidemarkv1.Cause) bool {
-		return cause.GetResource() == model.ResourceKey(size.Memory) && reason.IsPlanned(cause.GetReason().GetCode())
+		return cause.GetResource() == model.ResourceKey(size.Memory) && reason.IsOverride(cause.GetReason().GetCode())
 	})
 	return !isOverride && r.GetRecommended().GetMemoryBytes() > r.GetCurrent().GetMemoryBytes()
 }

@@ -48,7 +48,7 @@ func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Po
 // isRoutine reports whether a raise only follows the load, a pin or a minimum. A whole fleet may get such raises every morning.
 func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) bool {
 	switch {
-	case reason.IsPlanned(d.Adjustment(r).Cause):
+	case reason.IsOverride(d.Adjustment(r).Cause):
 		return true
 	case d.Adjustment(r).Temporary:
 		return p.Traits().FollowsLoad || d.Lasting.Target.RequestMillis <= d.Current.CPUMillis

@@ -48,7 +48,7 @@ func noisy(name string, random *rand.Rand, end time.Time, length, step time.Dura
 }
 
 // store writes the samples, sizes and signals of a replay up to the given time, as a source and an agent would have.
-func store(t *testing.T, db *clickhouse.DB, track backtest.Track, shortages []recommender.Trouble, until time.Time) {
+func store(t *testing.T, db *clickhouse.DB, track backtest.Track, shortages []recommender.Incident, until time.Time) {
 	var samples []model.Sample
 	for _, s := range shortages {
 		samples = append(samples, model.Sample{Service: track.Service, Replica: "a", Metric: model.MetricOf(s.Kind), Time: s.Time, Value: float64(s.CPUMillis) / 1000})
@@ -97,11 +97,11 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
 	for _, tenant := range []string{"balanced", "lean", "live", "stable", "short", "long"} {
 		for i, times := range []struct{ length, step time.Duration }{{day, 30 * time.Second}, {3 * day, 2 * time.Minute}, {11 * day, 5 * time.Minute}} {
 			service := noisy(fmt.Sprint(tenant, "/", i), random, now, times.length, times.step)
-			var shortages []recommender.Trouble
+			var shortages []recommender.Incident
 			track := backtest.Play(service, func(h *recommender.History) size.Size {
 				decision := recommender.Decide(policyOf(service), h)
 				if h.Now.Equal(now) {
-					needed[service.Name], shortages = decision.Need, h.Trouble
+					needed[service.Name], shortages = decision.Need, h.Incidents
 				}
 				return decision.Target
 			})

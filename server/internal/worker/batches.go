@@ -108,7 +108,7 @@ func (o overload) Is(target error) bool {
 
 // classifyOverload tells a batch that is too large from an outage. It returns an overload if a query has run out of time or memory while a
 // small one succeeds. Otherwise it returns the error as it is.
-func (w *Worker) blame(ctx context.Context, err error) error {
+func (w *Worker) classifyOverload(ctx context.Context, err error) error {
 	if !clickhouse.IsOverload(err) || ctx.Err() != nil {
 		return err
 	}

@@ -164,7 +164,7 @@ func TestClickHouseThatAnswersNothingIsAnOutage(t *testing.T) {
 		f.sweep(t)
 		f.run(t)
 		time.Sleep(10 * time.Minute)
-		require.ErrorIs(t, f.Outage(), clickhouse.ErrAway)
+		require.ErrorIs(t, f.Outage(), clickhouse.ErrUnavailable)
 		require.Empty(t, f.Slowness())
 		require.Zero(t, f.Queue.Stats().Failed)
 	})
@@ -179,7 +179,7 @@ func TestWriteThatTimesOutIsAnOutage(t *testing.T) {
 		f.sweep(t)
 		f.run(t)
 		time.Sleep(10 * time.Minute)
-		require.ErrorIs(t, f.Outage(), clickhouse.ErrAway)
+		require.ErrorIs(t, f.Outage(), clickhouse.ErrUnavailable)
 		require.Zero(t, f.Queue.Stats().Failed)
 	})
 }

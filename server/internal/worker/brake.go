@@ -51,14 +51,14 @@ type Brake struct {
 	used     map[string]int       // places, by budget
 	waiting  list.List
 	elements map[string]*list.Element // of waiting
-	evicted  map[string]time.Time     // when services had to give up their place
+	revoked  map[string]time.Time     // when services had to give up their place
 }
 
 // NewBrake returns a brake that lets a share of the fleet be scaled down within an hour; 0 is no limit. Lowered says when services
 // were told to scale down before.
 func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 	b := &Brake{
-		share: share, places: map[string]time.Time{}, used: map[string]int{}, elements: map[string]*list.Element{}, evicted: map[string]time.Time{},
+		share: share, places: map[string]time.Time{}, used: map[string]int{}, elements: map[string]*list.Element{}, revoked: map[string]time.Time{},
 	}
 	for service, at := range lowered {
 		b.keep(service, at.Add(time.Hour))
@@ -122,7 +122,7 @@ func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Dec
 	case w.Brake.share == 0:
 	case !d.NeedsBrake(), w.onlyAwaitsRelease(service, d):
 		w.Brake.leaveQueue(service)
-	case w.State.IsScalingDown(service) && !w.Brake.holds(service): // it keeps its place, even if there are too many now
+	case w.State.IsScalingDown(service) && !w.Brake.isWaiting(service): // it keeps its place, even if there are too many now
 	case !w.isSoleLeader():
 		w.Brake.joinQueue(service)
 		d.Brake(p, braked)
@@ -151,7 +151,7 @@ func (w *Worker) isSoleLeader() bool { return w.IsSoleLeader == nil || w.IsSoleL
 func (b *Brake) admit(service string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if _, ok := b.evicted[service]; ok {
+	if _, ok := b.revoked[service]; ok {
 		return false
 	}
 	// After a restart, all recent scale-downs keep a place as a precaution, so there may be more places than a budget allows. While that is
@@ -170,16 +170,16 @@ func (b *Brake) admit(service string) bool {
 }
 
 // isWaiting reports whether a service is waiting for a place, or has had to give up its place.
-func (b *Brake) holds(service string) bool {
+func (b *Brake) isWaiting(service string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.elements[service] != nil || !b.evicted[service].IsZero()
+	return b.elements[service] != nil || !b.revoked[service].IsZero()
 }
 
 func (b *Brake) joinQueue(service string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if _, ok := b.evicted[service]; !ok {
+	if _, ok := b.revoked[service]; !ok {
 		b.wait(service)
 	}
 }
@@ -225,7 +225,7 @@ func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string,
 	}
 	for _, service := range slices.Concat(waiting, excess) {
 		if _, ok := b.places[service]; ok {
-			b.evicted[service] = now
+			b.revoked[service] = now
 		} else {
 			b.wait(service)
 		}
@@ -277,27 +277,27 @@ func (b *Brake) admitWaiting(exists func(string) bool, skipped map[string]bool) 
 func (b *Brake) review(scaleDowns map[string]state.ScaleDown, unserved map[string]bool) (changed []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for service, at := range b.evicted {
+	for service, at := range b.revoked {
 		if _, ok := b.places[service]; !ok && time.Since(at) >= retryDelay {
-			delete(b.evicted, service)
+			delete(b.revoked, service)
 			changed = append(changed, service)
 		}
 	}
 	lacksAgent := func(service string, d state.ScaleDown) bool { return unserved[service] && d.Open && !d.Begun }
-	for _, service := range b.evict(scaleDowns, lacksAgent, unserved) {
-		b.evicted[service] = time.Now().Add(-retryDelay) // It queues again as soon as its place is free, since its agent may come.
+	for _, service := range b.revokePlaces(scaleDowns, lacksAgent, unserved) {
+		b.revoked[service] = time.Now().Add(-retryDelay) // It queues again as soon as its place is free, since its agent may come.
 		changed = append(changed, service)
 	}
-	return append(changed, b.evict(scaleDowns, func(_ string, d state.ScaleDown) bool { return isStalled(d) }, nil)...)
+	return append(changed, b.revokePlaces(scaleDowns, func(_ string, d state.ScaleDown) bool { return isStalled(d) }, nil)...)
 }
 
 // revokePlaces takes places from the scale-downs for which mustYield is true, the oldest first. It takes only as many as services are
 // waiting for in their budgets. Waiting services that are skipped do not count. b.mu must be held.
-func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(string, state.ScaleDown) bool, skipped map[string]bool) (revoked []string) {
+func (b *Brake) revokePlaces(scaleDowns map[string]state.ScaleDown, mustYield func(string, state.ScaleDown) bool, skipped map[string]bool) (revoked []string) {
 	now := time.Now()
 	stalled := maps.Clone(scaleDowns)
 	maps.DeleteFunc(stalled, func(service string, d state.ScaleDown) bool {
-		return !mustYield(service, d) || !b.evicted[service].IsZero()
+		return !mustYield(service, d) || !b.revoked[service].IsZero()
 	})
 	if len(stalled) == 0 {
 		return nil
@@ -320,7 +320,7 @@ func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(stri
 			b.budgets.use(comingSoon, service)
 		}
 	}
-	for service := range b.evicted {
+	for service := range b.revoked {
 		if _, ok := b.places[service]; ok {
 			expect(service)
 		}
@@ -332,7 +332,7 @@ func (b *Brake) evict(scaleDowns map[string]state.ScaleDown, mustYield func(stri
 		}
 		if slices.ContainsFunc(b.budgets.of(service), func(budget string) bool { return wanted[budget] > expected[budget] }) {
 			expect(service)
-			b.evicted[service], b.places[service] = now, now // from here on, the state says how long it counts
+			b.revoked[service], b.places[service] = now, now // from here on, the state says how long it counts
 			revoked = append(revoked, service)
 		}
 	}

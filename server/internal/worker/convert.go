@@ -89,7 +89,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	if d.Partial != (size.Size{}) {
 		r.Partial, r.PartialLimits = model.SizeToAPI(d.Partial), model.LimitsToAPI(d.PartialLimits)
 	}
-	if overrides := d.Plans; overrides != (recommender.PlannedSizes{}) {
+	if overrides := d.Overrides; overrides != (recommender.OverrideSizes{}) {
 		r.Planned = &tidemarkv1.PlannedSizes{
 			Manifest: model.SizeToAPI(overrides.Manifest), ManifestLimits: model.LimitsToAPI(overrides.ManifestLimits),
 			MeanCurrent: model.SizeToAPI(overrides.MeanCurrent), MeanRecommended: model.SizeToAPI(overrides.MeanRecommended),

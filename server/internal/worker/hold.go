@@ -270,7 +270,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 	d.Lasting.Recommended, d.Lasting.Target, d.StartupBoost = d.Lasting.Current, d.Lasting.Current, recommender.StartupBoost{}
 	d.State, d.Groups, d.Floors, d.Partial = recommender.StateHeld, nil, nil, size.Size{}
 	memory := d.Verdicts[size.Memory]
-	d.Plans, d.ManifestMemoryBytes, d.Verdicts = recommender.PlannedSizes{}, 0, [3]recommender.Verdict{}
+	d.Overrides, d.ManifestMemoryBytes, d.Verdicts = recommender.OverrideSizes{}, 0, [3]recommender.Verdict{}
 	// Keep the cause, so that the service's team sees that an OOM kill goes unanswered.
 	if memory.Urgent {
 		d.Verdicts[size.Memory] = recommender.Verdict{Cause: memory.Cause, Urgent: true}

@@ -122,7 +122,7 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 	} else if ok { // One service was to blame, and not the size of its batches.
 		w.limit.end()
 	}
-	w.Queue.Reclaim(batch)
+	w.Queue.EndPreemption(batch)
 	if ctx.Err() != nil {
 		err = queue.ErrShutDown
 	}
@@ -136,7 +136,7 @@ func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluatio
 
 // evaluateInParts evaluates a batch that was too large for ClickHouse in smaller parts, the urgent services first.
 func (w *Worker) evaluateInParts(ctx context.Context, batch map[string]*queue.Evaluation) {
-	w.Queue.Lend(batch)
+	w.Queue.AllowPreemption(batch)
 	var urgent, routine []string
 	for _, service := range slices.Sorted(maps.Keys(batch)) {
 		if batch[service].Urgent() {
@@ -160,13 +160,13 @@ func (w *Worker) evaluateInParts(ctx context.Context, batch map[string]*queue.Ev
 // a signal while the batch is read leave it, and are answered on their own.
 func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluation, failures map[string]error) error {
 	epoch, began := w.State.Epoch(), time.Now()
-	w.Queue.Lend(batch)
+	w.Queue.AllowPreemption(batch)
 	histories, err := readEach(clickhouse.Bounded(ctx), w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
 	if err != nil {
-		return w.blame(ctx, err)
+		return w.classifyOverload(ctx, err)
 	}
 	w.limit.noteRead(len(batch), cmp.Or(w.BatchSize, evaluation.MaxBatchSize), time.Since(began))
-	w.Queue.Reclaim(batch)
+	w.Queue.EndPreemption(batch)
 	if w.Recycle != nil {
 		defer w.Recycle(histories)
 	}
@@ -430,7 +430,7 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 
 // pendingRescue returns the memory that the latest recommendation urgently asks for, or 0.
 func (w *Worker) pendingRescue(service string, h *storage.History) int64 {
-	if len(h.Signals)+len(h.NearLimit)+len(h.Trouble) == 0 {
+	if len(h.Signals)+len(h.NearLimit)+len(h.Incidents) == 0 {
 		return 0 // This spares a sweep from decoding each recommendation.
 	}
 	latest, _ := w.State.Get(service) // nil if it is new
@@ -454,7 +454,7 @@ func (w *Worker) Explain(ctx context.Context, service string) (*tidemarkv1.Evalu
 	if err != nil {
 		return nil, err
 	}
-	if w.Brake != nil && w.Brake.holds(service) {
+	if w.Brake != nil && w.Brake.isWaiting(service) {
 		decision.Brake(p, braked)
 	}
 	preview := toAPI(service, history, p, &decision)

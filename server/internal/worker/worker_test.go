@@ -57,11 +57,11 @@ func TestOutageEndsWhenWhatFailedSucceeds(t *testing.T) {
 		w := worker.Worker{Log: slog.New(slog.DiscardHandler)}
 		writes, done := make(chan error), make(chan error)
 		go func() { done <- w.RetryOutages(t.Context(), func() error { return <-writes }) }()
-		writes <- clickhouse.ErrAway
+		writes <- clickhouse.ErrUnavailable
 		synctest.Wait()
 
 		require.NoError(t, w.RetryOutages(t.Context(), func() error { return nil }), "reading goes on")
-		require.ErrorIs(t, w.Outage(), clickhouse.ErrAway)
+		require.ErrorIs(t, w.Outage(), clickhouse.ErrUnavailable)
 
 		writes <- nil
 		require.NoError(t, <-done)
@@ -76,7 +76,7 @@ func TestAnswersAfterAnOutageAreFresh(t *testing.T) {
 		tables := memtables.New()
 		save := func(ctx context.Context, changes []model.Change) error {
 			if time.Now().Before(end) {
-				return clickhouse.ErrAway
+				return clickhouse.ErrUnavailable
 			}
 			return tables.SaveRecommendations(ctx, changes)
 		}

@@ -64,7 +64,7 @@ func allContainers(spec *corev1.PodSpec) (all []*corev1.Container) {
 
 // resizeLikeRunning returns a function for probe.resize. It gives the named container the size to try, and all others the sizes that they
 // have in a running pod, since a policy may limit their sum. Nudges (the few KiB that the agent adds to repair a cgroup) are left out.
-func likeRunning(running *corev1.Pod, name string) func(*corev1.Pod, pods.Size) {
+func resizeLikeRunning(running *corev1.Pod, name string) func(*corev1.Pod, pods.Size) {
 	return func(pod *corev1.Pod, size pods.Size) {
 		for _, container := range allContainers(&pod.Spec) {
 			actual := pods.FindAnyContainer(&running.Spec, container.Name)
@@ -222,7 +222,7 @@ func specFingerprintOf(pod *corev1.Pod) fingerprint {
 }
 
 // containsAll reports whether a map of labels or annotations contains all wanted keys, with the same values.
-func hasAll(actual, wanted map[string]string) bool {
+func containsAll(actual, wanted map[string]string) bool {
 	for key, value := range wanted {
 		if found, ok := actual[key]; !ok || found != value {
 			return false

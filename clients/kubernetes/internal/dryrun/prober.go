@@ -32,13 +32,13 @@ const TokenAnnotation = "probe.tidemark.dev/token"
 
 const (
 	// dryRunTimeout is how long a dry run may take.
-	maxCall = time.Second
+	dryRunTimeout = time.Second
 	// resultsLifetime is how long the results of a probe are cached. Once they have shown the bound of a policy, the refusals among them
 	// stay for boundLifetime, because finding a bound takes several dry runs.
 	resultsLifetime = time.Minute
 	boundLifetime   = 10 * time.Minute
 	// minLifetime is how long results stay cached even if Question.Since asks for newer ones.
-	leastLifetime = 15 * time.Second
+	minLifetime = 15 * time.Second
 )
 
 // Question asks how much of a change of a container's size a new pod would be admitted with.
@@ -64,14 +64,14 @@ type Answer struct {
 	// time. In the second case IsLate is set too.
 	IsUnknown, IsLate bool
 
-	isByWebhook bool   // a mutating webhook has cut the change
-	hasMargin   bool   // all of the change is admitted, also with nudges
-	presentCut  string // see search.presentSizeCut
+	isByWebhook    bool   // a mutating webhook has cut the change
+	hasMargin      bool   // all of the change is admitted, also with nudges
+	presentSizeCut string // see search.presentSizeCut
 }
 
 // IsBinding reports whether the change must not go beyond Size. That is so if the answer is known. It is also so if a mutating webhook has
 // cut the change, even if that webhook would cut the present size too.
-func (a Answer) IsBound() bool {
+func (a Answer) IsBinding() bool {
 	return !a.IsUnknown || a.isByWebhook
 }
 
@@ -146,20 +146,20 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 		// A mutating webhook would cut even the present size of a new pod, but the running pod keeps that size. With a raise on top, the
 		// pod would have a size that no pod was admitted with.
 		isRaised := func(r pods.Resource) bool { return answer.Size[r].Exceeds(q.From[r]) }
-		if answer.presentCut != "" && slices.ContainsFunc(pods.Resources[:], isRaised) {
-			return Answer{Size: answer.Size, Refusal: answer.presentCut, IsUnknown: true, isByWebhook: true}
+		if answer.presentSizeCut != "" && slices.ContainsFunc(pods.Resources[:], isRaised) {
+			return Answer{Size: answer.Size, Refusal: answer.presentSizeCut, IsUnknown: true, isByWebhook: true}
 		}
 		if answer.hasMargin {
 			p.margins.Set(marginKey{q.Pod.UID, q.Container, answer.Size}, true, resultsLifetime)
 		}
 		return answer
 	}
-	w, sample := set.Workload, standIn(set)
+	w, sample := set.Workload, samplePod(set)
 	switch {
 	case !w.IsCustom():
-		return p.ask(ctx, newProbe(FromTemplate(w.Kind, &w.Template, sample), sample, q.Container, p.likeNext(w, main, q.Container)), q)
+		return p.ask(ctx, newProbe(FromTemplate(w.Kind, &w.Template, sample), sample, q.Container, p.resizeLikeNext(w, main, q.Container)), q)
 	case len(set.Replicas) > 0:
-		return p.askAboutCopy(ctx, w, newProbe(CopyOf(sample), sample, q.Container, p.likeNext(w, main, q.Container)), q)
+		return p.askAboutCopy(ctx, w, newProbe(CopyOf(sample), sample, q.Container, p.resizeLikeNext(w, main, q.Container)), q)
 	default:
 		return Answer{Size: q.From, Refusal: "only its operator knows what its pods look like", IsUnknown: true}
 	}
@@ -167,11 +167,11 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 
 // AskAboutNewPod answers a question about a pod that is being created. The agent's webhook calls it before it changes that pod.
 func (p *Prober) AskAboutNewPod(ctx context.Context, w *pods.Workload, q Question) Answer {
-	return p.askAboutCopy(ctx, w, newProbe(CopyOf(q.Pod), q.Pod, q.Container, p.likeNext(w, "", q.Container)), q)
+	return p.askAboutCopy(ctx, w, newProbe(CopyOf(q.Pod), q.Pod, q.Container, p.resizeLikeNext(w, "", q.Container)), q)
 }
 
 // samplePod returns one of the pods of a set. If the set has none, it makes up a pod with only a namespace, a name and an owner.
-func standIn(set *pods.Set) *corev1.Pod {
+func samplePod(set *pods.Set) *corev1.Pod {
 	if len(set.Replicas) > 0 {
 		return set.Replicas[0].Pod
 	}
@@ -183,7 +183,7 @@ func standIn(set *pods.Set) *corev1.Pod {
 
 // resizeLikeNext returns a function for probe.resize that sizes a pod like the workload's next pod. The named container gets the size to
 // try. All others get the sizes in their notes, the agent's annotations on the workload, as they would from the agent's webhook.
-func (p *Prober) likeNext(w *pods.Workload, main, name string) func(*corev1.Pod, pods.Size) {
+func (p *Prober) resizeLikeNext(w *pods.Workload, main, name string) func(*corev1.Pod, pods.Size) {
 	return func(pod *corev1.Pod, size pods.Size) {
 		note.AdmitPod(w, pod, map[string]pods.Size{name: size}, p.clock.Now())
 		// AdmitPod sizes init containers by the main container's note, which may not be stored yet. So set them here.
@@ -200,7 +200,7 @@ func (p *Prober) likeNext(w *pods.Workload, main, name string) func(*corev1.Pod,
 // revision. That probe may differ from the running pod, because a team can edit the template, and the labels and images of the pod. If it
 // does differ, a copy of the running pod has to be admitted too.
 func (p *Prober) askAboutRunningPod(ctx context.Context, set *pods.Set, q Question) Answer {
-	w, resize := set.Workload, likeRunning(q.Pod, q.Container)
+	w, resize := set.Workload, resizeLikeRunning(q.Pod, q.Container)
 	asCopy := newProbe(CopyOf(q.Pod), q.Pod, q.Container, resize)
 	template := p.TemplateOf(ctx, set, q.Pod)
 	if template == nil {
@@ -230,7 +230,7 @@ func (p *Prober) TemplateOf(ctx context.Context, set *pods.Set, pod *corev1.Pod)
 
 // wouldCreate reports whether the dry run of a probe from a template has returned a pod like the running one, apart from its sizes.
 func (p *Prober) wouldCreate(fromTemplate *probe, running *corev1.Pod) bool {
-	if !hasAll(running.Labels, fromTemplate.pod.Labels) || !hasAll(running.Annotations, fromTemplate.pod.Annotations) {
+	if !containsAll(running.Labels, fromTemplate.pod.Labels) || !containsAll(running.Annotations, fromTemplate.pod.Annotations) {
 		return false
 	}
 	_, known := p.resultsOf(fromTemplate, time.Time{})
@@ -275,7 +275,7 @@ func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer)
 	} else {
 		answer = s.answer(q.To)
 	}
-	answer.presentCut = s.presentCut
+	answer.presentSizeCut = s.presentSizeCut
 	if answer.Size != q.To && !answer.IsUnknown {
 		p.results.Set(key, known, boundLifetime-p.clock.Since(known.began))
 	}
@@ -292,7 +292,7 @@ func (p *Prober) boundsOf(pr *probe) *bounds {
 		return found.(*bounds)
 	}
 	known := &bounds{}
-	p.bounds.Set(key, known, leastLifetime)
+	p.bounds.Set(key, known, minLifetime)
 	return known
 }
 
@@ -303,7 +303,7 @@ func (p *Prober) resultsOf(pr *probe, since time.Time) (probeKey, *results) {
 	key := probeKey{fingerprintOf(pr.withSize(pods.Size{anyAmount, anyAmount})), pr.name, pr.container}
 	if found, ok := p.results.Get(key); ok {
 		known := found.(*results)
-		if !known.began.Before(since) || p.clock.Since(known.began) < leastLifetime {
+		if !known.began.Before(since) || p.clock.Since(known.began) < minLifetime {
 			return key, known
 		}
 	}
@@ -320,11 +320,11 @@ func (p *Prober) dryRun(ctx context.Context, c *call) (result, fingerprint) {
 	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, TokenAnnotation, token)
 	p.calls.Store(token, c)
 	defer p.calls.Delete(token)
-	ctx, cancel := context.WithTimeout(ctx, maxCall)
+	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 	defer cancel()
 	created, err := p.cluster.CreatePod(ctx, pod)
 
-	r := result{asked: c.size, gets: c.size}
+	r := result{asked: c.size, admittedSize: c.size}
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		r.refusal = Quote(namedPod.ReplaceAllString(err.Error(), ""))
 	}
@@ -354,7 +354,7 @@ func (p *Prober) dryRun(ctx context.Context, c *call) (result, fingerprint) {
 		r.refusal = "only the agent's webhook can give a size to the injected container " + c.probe.container
 		return r, specFingerprintOf(created)
 	}
-	r.gets, r.isAdmitted = pods.SizeOf(container.Resources), true
+	r.admittedSize, r.isAdmitted = pods.SizeOf(container.Resources), true
 	return r, specFingerprintOf(created)
 }
 

@@ -21,19 +21,19 @@ const (
 	maxBounds = 2
 	// lateRetryDelay is how long a probe is not sent again after its dry run has timed out. One step of the agent asks several questions,
 	// and an urgent raise would otherwise wait for the timeout of each.
-	lateMemory = 2 * time.Second
+	lateRetryDelay = 2 * time.Second
 )
 
 // result is the outcome of one dry run.
 type result struct {
 	asked pods.Size
 	// admittedSize is the size in the pod that would be created. It differs from asked if a mutating webhook changes the size.
-	gets        pods.Size
-	isAdmitted  bool
-	isNameTaken bool   // the pod is admitted, but its name is taken, so no returned pod shows its size
-	isLate      bool   // the API server has not answered
-	refusal     string // the API server's message; also that of a quota, whose refusal counts as admitted
-	time        time.Time
+	admittedSize pods.Size
+	isAdmitted   bool
+	isNameTaken  bool   // the pod is admitted, but its name is taken, so no returned pod shows its size
+	isLate       bool   // the API server has not answered
+	refusal      string // the API server's message; also that of a quota, whose refusal counts as admitted
+	time         time.Time
 }
 
 // results are the cached results of one probe. They are safe for concurrent use.
@@ -63,12 +63,12 @@ func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
 	}
 	hasRefusal := slices.ContainsFunc(rs.all, func(r result) bool { return !r.isAdmitted })
 	for _, earlier := range rs.all {
-		coversWithMargin := earlier.gets == WithNudges(size) && !hasRefusal
-		if earlier.isAdmitted && (earlier.gets == size || coversWithMargin) {
-			return result{asked: size, gets: size, isAdmitted: true, refusal: earlier.refusal}, true
+		coversWithMargin := earlier.admittedSize == WithNudges(size) && !hasRefusal
+		if earlier.isAdmitted && (earlier.admittedSize == size || coversWithMargin) {
+			return result{asked: size, admittedSize: size, isAdmitted: true, refusal: earlier.refusal}, true
 		}
 	}
-	return rs.late, now.Sub(rs.late.time) < lateMemory
+	return rs.late, now.Sub(rs.late.time) < lateRetryDelay
 }
 
 func (rs *results) add(r result, createdSpec fingerprint) {
@@ -83,7 +83,7 @@ func (rs *results) add(r result, createdSpec fingerprint) {
 
 // reserveSearchRun reports whether the search for a bound may try a size, and counts the size towards maxSearchRuns. A size that has been
 // tried before is not counted again.
-func (rs *results) maySearch(size pods.Size) bool {
+func (rs *results) reserveSearchRun(size pods.Size) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if len(rs.searched) < maxSearchRuns && !slices.Contains(rs.searched, size) {

@@ -42,7 +42,7 @@ type search struct {
 	isSearching bool
 	// presentSizeCut describes how a mutating webhook lowers an amount that the container has already. It is "" if no result has shown
 	// that.
-	presentCut string
+	presentSizeCut string
 }
 
 // ask returns the result for a size, from the cache or from a new dry run.
@@ -52,18 +52,18 @@ func (s *search) ask(size pods.Size) result {
 		r = s.dryRun(size)
 	}
 	for _, resource := range pods.Resources {
-		kept, admitted := s.from[resource].AtMost(size[resource]), r.gets[resource]
+		kept, admitted := s.from[resource].AtMost(size[resource]), r.admittedSize[resource]
 		admitted.Limit = cmp.Or(admitted.Limit, kept.Limit) // A pod without a limit may use any amount.
 		if r.isAdmitted && kept.Exceeds(admitted) {
-			s.presentCut = describeChange(r)
+			s.presentSizeCut = describeChange(r)
 		}
 	}
 	return r
 }
 
 // tryInSearch is isAdmitted for a size that is only tried to find a bound. It also returns false if the search has used up its dry runs.
-func (s *search) admits(size pods.Size) bool {
-	if _, ok := s.results.find(size, s.now); !ok && !s.results.maySearch(size) {
+func (s *search) tryInSearch(size pods.Size) bool {
+	if _, ok := s.results.find(size, s.now); !ok && !s.results.reserveSearchRun(size) {
 		return false
 	}
 	return s.isAdmitted(size)
@@ -72,20 +72,20 @@ func (s *search) admits(size pods.Size) bool {
 // isAdmitted reports whether a pod with a size is admitted, and no webhook cuts the change to that size.
 func (s *search) isAdmitted(size pods.Size) bool {
 	r := s.ask(size)
-	return r.isAdmitted && within(s.from, size, r.gets) == size
+	return r.isAdmitted && admittedPart(s.from, size, r.admittedSize) == size
 }
 
 // answerWithMargin is like answer, for a raise of memory that may be nudged afterwards. It leaves nudgeMargin below a policy's bound.
 func (s *search) answerWithMargin(to pods.Size) Answer {
 	nudged := addMemory(to, nudgeMargin)
 	r := s.ask(nudged)
-	if r.isAdmitted && within(s.from, nudged, r.gets) == nudged {
+	if r.isAdmitted && admittedPart(s.from, nudged, r.admittedSize) == nudged {
 		return Answer{Size: to, Refusal: r.refusal, hasMargin: true}
 	}
 	// The dry run above and the one that follows for the size without the margin both count towards maxSearchRuns.
 	if _, ok := s.results.find(to, s.now); !ok {
-		s.results.maySearch(to)
-		s.results.maySearch(nudged)
+		s.results.reserveSearchRun(to)
+		s.results.reserveSearchRun(nudged)
 	}
 	answer := s.answer(to)
 	if answer.IsUnknown || answer.Size[pods.Memory].Limit <= s.from[pods.Memory].Limit {
@@ -93,7 +93,7 @@ func (s *search) answerWithMargin(to pods.Size) Answer {
 	}
 	// Go below the bound by the margin. That smaller size needs a check of its own, because a policy may refuse it too, such as one that
 	// wants multiples of some amount.
-	if less := within(s.from, answer.Size, addMemory(answer.Size, -nudgeMargin)); less == s.from || s.isAdmitted(less) {
+	if less := admittedPart(s.from, answer.Size, addMemory(answer.Size, -nudgeMargin)); less == s.from || s.isAdmitted(less) {
 		answer.Size, answer.Refusal = less, cmp.Or(answer.Refusal, r.refusal, describeChange(r))
 	}
 	return answer
@@ -103,7 +103,7 @@ func (s *search) answerWithMargin(to pods.Size) Answer {
 func (s *search) answer(to pods.Size) Answer {
 	wanted := s.ask(to)
 	if wanted.isAdmitted {
-		if part := within(s.from, to, wanted.gets); part != to {
+		if part := admittedPart(s.from, to, wanted.admittedSize); part != to {
 			return Answer{Size: part, Refusal: describeChange(wanted), isByWebhook: true}
 		}
 		return Answer{Size: to, Refusal: wanted.refusal}
@@ -128,7 +128,7 @@ func (s *search) answer(to pods.Size) Answer {
 // further than best, or else best itself.
 func (s *search) tryBounds(best, to pods.Size) pods.Size {
 	for _, bound := range s.bounds.latestFirst() {
-		part := within(s.from, to, bound)
+		part := admittedPart(s.from, to, bound)
 		isFurther := part != s.from && (best == s.from || part[pods.Memory].Limit > best[pods.Memory].Limit)
 		if isFurther && s.isAdmitted(part) {
 			best = part
@@ -138,7 +138,7 @@ func (s *search) tryBounds(best, to pods.Size) pods.Size {
 }
 
 func describeChange(r result) string {
-	return "a policy or a webhook changes its " + r.asked.DescribeChange(r.gets)
+	return "a policy or a webhook changes its " + r.asked.DescribeChange(r.admittedSize)
 }
 
 // findPart returns as much of a refused change as is admitted. A policy does not say where its bound is, so it tries each resource alone,
@@ -146,14 +146,14 @@ func describeChange(r result) string {
 func (s *search) findPart(to pods.Size) pods.Size {
 	best := s.from
 	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
-		if alone := best.With(r, to[r]); alone != best && s.admits(alone) {
+		if alone := best.With(r, to[r]); alone != best && s.tryInSearch(alone) {
 			best = alone
 		}
 	}
 	current, wanted := best[pods.Memory], to[pods.Memory]
 	raisesBoth := wanted.Request > current.Request && wanted.Limit > current.Limit
 	if raisesBoth && !wanted.IsGuaranteed() {
-		if limitAlone := best.With(pods.Memory, pods.Amount{Request: current.Request, Limit: wanted.Limit}); s.admits(limitAlone) {
+		if limitAlone := best.With(pods.Memory, pods.Amount{Request: current.Request, Limit: wanted.Limit}); s.tryInSearch(limitAlone) {
 			best = limitAlone
 		}
 	}
@@ -183,7 +183,7 @@ func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount
 		if from.IsGuaranteed() && refused.Limit > from.Limit { // Keep the request equal to the limit, up to the wanted request.
 			amount.Request = min(amount.Limit, refused.Request)
 		}
-		if s.admits(admitted.With(r, amount)) {
+		if s.tryInSearch(admitted.With(r, amount)) {
 			best = amount
 		}
 		if leading(best) != next {
@@ -193,7 +193,7 @@ func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount
 }
 
 // granularity returns the smallest step between the amounts that a search tries: 1Mi of memory, or one millicore.
-func grain(r pods.Resource) int64 {
+func granularity(r pods.Resource) int64 {
 	if r == pods.Memory {
 		return 1 << 20
 	}
@@ -204,17 +204,17 @@ func interpolate(r pods.Resource, from, to int64, share float64) int64 {
 	if from == to {
 		return from
 	}
-	return int64(math.Round((float64(from)+float64(to-from)*share)/float64(grain(r)))) * grain(r)
+	return int64(math.Round((float64(from)+float64(to-from)*share)/float64(granularity(r)))) * granularity(r)
 }
 
 // roundBetween returns a round amount near the geometric mean of two, because people write round bounds. It returns false if the two are
 // too close for that to matter.
 func roundBetween(r pods.Resource, low, high int64) (int64, bool) {
-	low = max(low, grain(r))
-	if high-low <= max(low/64, 4*grain(r)) {
+	low = max(low, granularity(r))
+	if high-low <= max(low/64, 4*granularity(r)) {
 		return 0, false
 	}
-	mean, unit := math.Sqrt(float64(low)*float64(high)), float64(grain(r))
+	mean, unit := math.Sqrt(float64(low)*float64(high)), float64(granularity(r))
 	switch {
 	case r == pods.CPU && mean >= pods.Core:
 		unit = pods.Core
@@ -222,13 +222,13 @@ func roundBetween(r pods.Resource, low, high int64) (int64, bool) {
 		unit = pods.Core / 10
 	}
 	step := unit * math.Exp2(math.Floor(math.Log2((mean-float64(low))/unit)))
-	amount := int64(math.Round(math.Round(mean/step)*step/float64(grain(r)))) * grain(r)
+	amount := int64(math.Round(math.Round(mean/step)*step/float64(granularity(r)))) * granularity(r)
 	return amount, low < amount && amount < high
 }
 
 // admittedPart returns how much of a change a pod gets, if a dry run asked for the size to and returned a pod with the size admitted. Each
 // request and limit of the result lies between from and to.
-func within(from, to, admitted pods.Size) (part pods.Size) {
+func admittedPart(from, to, admitted pods.Size) (part pods.Size) {
 	clamp := func(from, to, amount int64) int64 { return min(max(amount, min(from, to)), max(from, to)) }
 	for _, r := range pods.Resources {
 		part[r].Request = clamp(from[r].Request, to[r].Request, admitted[r].Request)

@@ -30,7 +30,7 @@ func TestAnswerIsAdmittedAndTakesAFewDryRuns(t *testing.T) {
 		now, known, dryRuns := time.Now(), &results{}, 0
 		s := &search{results: known, bounds: &bounds{}, now: now, from: from, dryRun: func(size pods.Size) result {
 			dryRuns++
-			r := result{asked: size, gets: size, isAdmitted: isAdmitted(size), time: now}
+			r := result{asked: size, admittedSize: size, isAdmitted: isAdmitted(size), time: now}
 			known.add(r, fingerprint{})
 			return r
 		}}
@@ -53,7 +53,7 @@ func TestReplicaAtTheBoundShowsItToTheOthers(t *testing.T) {
 	}
 	now, known, found := time.Now(), &results{}, &bounds{}
 	dryRun := func(size pods.Size) result {
-		r := result{asked: size, gets: size, isAdmitted: size[pods.Memory].Limit <= 1200*mi, time: now}
+		r := result{asked: size, admittedSize: size, isAdmitted: size[pods.Memory].Limit <= 1200*mi, time: now}
 		known.add(r, fingerprint{})
 		return r
 	}

@@ -43,7 +43,7 @@ func newFailure(size pods.Size, why string, until time.Time) *kube.Failure {
 }
 
 // unlessExpired returns the failure, or nil if it has expired.
-func (n Note) recent(failure *kube.Failure) *kube.Failure {
+func (n Note) unlessExpired(failure *kube.Failure) *kube.Failure {
 	if failure == nil || n.now.After(failure.Until.Time) {
 		return nil
 	}
@@ -52,10 +52,10 @@ func (n Note) recent(failure *kube.Failure) *kube.Failure {
 
 // mergeRefusal returns a failure that has both a new refusal and what other nodes have refused before. If the new refusal replaced the
 // earlier one, the agent would ask two refusing nodes in turns.
-func (n Note) join(earlier *kube.Failure, refusal Refusal) *kube.Failure {
+func (n Note) mergeRefusal(earlier *kube.Failure, refusal Refusal) *kube.Failure {
 	failure := newFailure(refusal.Size, refusal.Reason, n.now.Add(refusal.RetryAfter))
 	failure.Nodes = []string{refusal.Node}
-	if n.recent(earlier) == nil || len(earlier.Nodes) == 0 {
+	if n.unlessExpired(earlier) == nil || len(earlier.Nodes) == 0 {
 		return failure
 	}
 	failure.Size = pods.SizeOf(earlier.Size).Overlaid(refusal.Size).Requirements()
@@ -64,18 +64,18 @@ func (n Note) join(earlier *kube.Failure, refusal Refusal) *kube.Failure {
 }
 
 // StartFailure returns the size with which a new pod has recently been refused or found no node, or nil.
-func (n Note) StartFailure() *kube.Failure { return n.recent(n.data.Failure) }
+func (n Note) StartFailure() *kube.Failure { return n.unlessExpired(n.data.Failure) }
 
 // ResizeFailure returns the size that kubelets have recently refused in place, or nil. It is stored apart from the StartFailure. If one
 // replaced the other, the agent would try the two failed sizes in turns.
-func (n Note) ResizeFailure() *kube.Failure { return n.recent(n.data.ResizeFailure) }
+func (n Note) ResizeFailure() *kube.Failure { return n.unlessExpired(n.data.ResizeFailure) }
 
 // Failure returns the StartFailure if there is one, and otherwise the ResizeFailure or nil.
 func (n Note) Failure() *kube.Failure { return cmp.Or(n.StartFailure(), n.ResizeFailure()) }
 
 // Describe says what has failed, and when it is tried again.
 func (n Note) Describe(failure *kube.Failure) string {
-	if len(failure.Nodes) > 0 && n.IsAhead() { // New pods still get the size, so nothing was restored.
+	if len(failure.Nodes) > 0 && n.IsAheadOfPods() { // New pods still get the size, so nothing was restored.
 		return fmt.Sprintf("%s, and is not asked again until %s", failure.Reason, failure.Until.UTC().Format(time.RFC3339))
 	}
 	return describeFailure(n.Size(), failure)
@@ -91,9 +91,9 @@ func describeFailure(restored pods.Size, failure *kube.Failure) string {
 
 // Attempt is a change of one resource that the planner wants to make, either in a running pod or in the size of new pods.
 type Attempt struct {
-	Resource pods.Resource
-	From, To pods.Amount
-	IsShort  bool // the pod was recently OOM-killed; for the size of new pods, any replica was
+	Resource        pods.Resource
+	From, To        pods.Amount
+	IsShortOfMemory bool // the pod was recently OOM-killed; for the size of new pods, any replica was
 
 	// The remaining fields are set for a resize in place, and empty for the size of new pods.
 	Node         string
@@ -103,7 +103,7 @@ type Attempt struct {
 // FindFailure returns the recent failure that a change would repeat, or nil.
 func (n Note) FindFailure(a Attempt) *kube.Failure {
 	for _, failure := range []*kube.Failure{n.StartFailure(), n.ResizeFailure()} {
-		if failure != nil && !n.stopsShortOf(failure, a) {
+		if failure != nil && !n.avoidsFailure(failure, a) {
 			return failure
 		}
 	}
@@ -112,7 +112,7 @@ func (n Note) FindFailure(a Attempt) *kube.Failure {
 
 // avoidsFailure reports whether an attempt may be made in spite of a failure. In general, it may if its request does not go as far as the
 // one that failed: after a failed raise from 1Gi to 4Gi, 2Gi may be tried.
-func (n Note) stopsShortOf(failure *kube.Failure, a Attempt) bool {
+func (n Note) avoidsFailure(failure *kube.Failure, a Attempt) bool {
 	failed, restored := pods.SizeOf(failure.Size)[a.Resource], n.Size()[a.Resource]
 	if failure.IsOn(a.Node) {
 		restored = a.From // Other nodes may have granted the noted size.
@@ -138,19 +138,19 @@ func (n Note) stopsShortOf(failure *kube.Failure, a Attempt) bool {
 		return false
 	default: // A pod that was OOM-killed may try a raise of memory that has not failed on its own node.
 		raisesMemory := a.Resource == pods.Memory && direction > 0
-		return raisesMemory && a.IsShort && !failure.IsOn(a.Node)
+		return raisesMemory && a.IsShortOfMemory && !failure.IsOn(a.Node)
 	}
 }
 
 // RecordRefusal records that a kubelet has refused a resize for another reason than a lack of room at the moment.
 func (n Note) RecordRefusal(refusal Refusal) Note {
-	n.data.ResizeFailure = n.join(n.data.ResizeFailure, refusal)
+	n.data.ResizeFailure = n.mergeRefusal(n.data.ResizeFailure, refusal)
 	return n
 }
 
 // RecordNoRoom records that a kubelet had no room for a raise.
 func (n Note) RecordNoRoom(refusal Refusal) Note {
-	n.data.Refusal = n.join(n.data.Refusal, refusal)
+	n.data.Refusal = n.mergeRefusal(n.data.Refusal, refusal)
 	return n
 }
 
@@ -162,7 +162,7 @@ func (n Note) HadNoRoomOn(node string) bool {
 
 // WhyNoRoom returns the reason that RecordNoRoom has recorded, if the kubelet would defer the attempt again. Otherwise it returns "".
 func (n Note) WhyNoRoom(a Attempt) string {
-	refusal := n.recent(n.data.Refusal)
+	refusal := n.unlessExpired(n.data.Refusal)
 	if a.AwaitsRepair {
 		// Even an expired refusal counts here. Another deferred resize would block the nudge (a tiny resize) that brings the granted memory
 		// limit into the pod's cgroup.
@@ -186,7 +186,7 @@ func (n Note) Fallbacks() []pods.Size {
 	if rollback := n.data.Rollback; rollback != nil {
 		return []pods.Size{pods.SizeOf(*cmp.Or(n.data.Previous, &rollback.Resources))}
 	}
-	isMoving := n.IsAhead() && n.Leaving() != nil
+	isMoving := n.IsAheadOfPods() && n.UnfinishedEviction() != nil
 	if n.Size() == n.Template() && !isMoving {
 		return nil // The agent has neither chosen the size nor evicted a pod, so it has nothing to take back.
 	}
@@ -269,17 +269,17 @@ func (n Note) readDenial() Note {
 }
 
 // ExtraCPUFailure returns a kubelet's recent refusal to add temporary CPU or to take back a startup boost, or nil.
-func (n Note) ExtraCPUFailure() *kube.Failure { return n.recent(n.data.TemporaryFailure) }
+func (n Note) ExtraCPUFailure() *kube.Failure { return n.unlessExpired(n.data.TemporaryFailure) }
 
 // RecordExtraCPURefusal records the refusal that ExtraCPUFailure returns.
 func (n Note) RecordExtraCPURefusal(refusal Refusal) Note {
-	n.data.TemporaryFailure = n.join(n.data.TemporaryFailure, refusal)
+	n.data.TemporaryFailure = n.mergeRefusal(n.data.TemporaryFailure, refusal)
 	return n
 }
 
 // FixedCPUNodes returns the nodes whose kubelet has refused to take back a startup boost, as one with the static CPU manager does.
 func (n Note) FixedCPUNodes() []string {
-	return cmp.Or(n.recent(n.data.FixedCPU), &kube.Failure{}).Nodes
+	return cmp.Or(n.unlessExpired(n.data.FixedCPU), &kube.Failure{}).Nodes
 }
 
 // RecordKeptBoost adds the node of a refusal to FixedCPUNodes. If the list is full, it starts a new one.
@@ -288,6 +288,6 @@ func (n Note) RecordKeptBoost(refusal Refusal) Note {
 		n.data.FixedCPU = nil
 	}
 	refusal.RetryAfter = RetryFixedCPU
-	n.data.FixedCPU = n.join(n.data.FixedCPU, refusal)
+	n.data.FixedCPU = n.mergeRefusal(n.data.FixedCPU, refusal)
 	return n
 }

@@ -31,7 +31,9 @@ func (n Note) RecordGoal(goal Goal) Note {
 }
 
 // GoalDiffersFromTemplate reports whether the goal has another size than the template. Temporary CPU does not count.
-func (n Note) HasOwnSize() bool { return n.Template().Overlaid(n.goal.Size) != n.Template() }
+func (n Note) GoalDiffersFromTemplate() bool {
+	return n.Template().Overlaid(n.goal.Size) != n.Template()
+}
 
 // readGoal returns the goal of a stored note. Notes of formats up to 21 have no field for it, so it is derived from their other fields.
 func readGoal(stored *kube.Note) (goal Goal) {

@@ -27,10 +27,10 @@ const (
 	retryLeftNode = 24 * time.Hour
 	// maxSuccessorWait is how long room is kept for a successor. It covers the wait for a new node, and the fallback to an earlier size if
 	// none comes.
-	maxLeaving = 30 * time.Minute
+	maxSuccessorWait = 30 * time.Minute
 	// evictionRetryTime is how long an eviction that has failed stays recorded. Retries within that time do not write the note. Each write
 	// would change the workload, and so trigger the next retry.
-	maxAttempts = time.Minute
+	evictionRetryTime = time.Minute
 	// clockSkew is how far the time of a pod's creation may be behind the agent's clock.
 	clockSkew = 5 * time.Second
 )
@@ -49,22 +49,22 @@ type Eviction struct {
 	kube.Leaving
 
 	// Size is the pod's size. A successor that finds no node falls back to this size, which is known to fit on the pod's old node.
-	Has       pods.Size
+	Size      pods.Size
 	LacksRoom bool // its node has no room for the successor
 }
 
 // RecordEviction records an eviction. The note is written before the pod is evicted, so that an agent which stops in between still knows of
 // the eviction.
 func (n Note) RecordEviction(e Eviction) Note {
-	if leaving := n.Leaving(); leaving != nil && leaving.Pod == e.Pod {
+	if leaving := n.UnfinishedEviction(); leaving != nil && leaving.Pod == e.Pod {
 		return n
 	}
 	move := kube.Move{Time: metav1.NewTime(n.now)}
 	if e.LacksRoom {
 		move.Node = e.From
 	}
-	if n.IsAhead() && e.Has != n.Size() {
-		n.data.Previous = new(e.Has.Requirements())
+	if n.IsAheadOfPods() && e.Size != n.Size() {
+		n.data.Previous = new(e.Size.Requirements())
 	}
 	moves := append(n.Moves().within(retryLeftNode), move)
 	n.data.Moves, n.data.Leaving = moves[max(0, len(moves)-maxMoves):], &e.Leaving
@@ -72,25 +72,27 @@ func (n Note) RecordEviction(e Eviction) Note {
 }
 
 // UnfinishedEviction returns the last eviction as long as the evicted pod has no successor on a node, and otherwise nil.
-func (n Note) Leaving() *kube.Leaving {
-	if n.now.Sub(n.Moves().Last()).Abs() > maxLeaving {
+func (n Note) UnfinishedEviction() *kube.Leaving {
+	if n.now.Sub(n.Moves().Last()).Abs() > maxSuccessorWait {
 		return nil
 	}
 	return n.data.Leaving
 }
 
 // IsBeingEvicted reports whether the unfinished eviction is that of this pod.
-func (n Note) IsLeaving(pod *pods.Replica) bool {
-	return n.Leaving() != nil && n.Leaving().Pod == pod.UID
+func (n Note) IsBeingEvicted(pod *pods.Replica) bool {
+	return n.UnfinishedEviction() != nil && n.UnfinishedEviction().Pod == pod.UID
 }
 
 // IsMovingForCPU reports whether the pod of the unfinished eviction was evicted to get temporary CPU.
-func (n Note) IsMovingForCPU() bool { return n.Leaving() != nil && n.Leaving().TakesLentCPU }
+func (n Note) IsMovingForCPU() bool {
+	return n.UnfinishedEviction() != nil && n.UnfinishedEviction().TakesLentCPU
+}
 
 // RecordReplicas compares the unfinished eviction with the pods that exist. It ends the eviction once the successor has a node. If the
 // evicted pod is still there after evictionRetryTime, the eviction has failed and is removed from the moves.
 func (n Note) RecordReplicas(set *pods.Set) Note {
-	leaving := n.Leaving()
+	leaving := n.UnfinishedEviction()
 	mayBeSuccessor := func(pod *pods.Replica) bool {
 		if pod.IsBarredFromNodes() {
 			// The pod waits for something else than room, for example because another replica has taken the only node that it may use.
@@ -101,8 +103,8 @@ func (n Note) RecordReplicas(set *pods.Set) Note {
 	isPlacedSuccessor := func(pod *pods.Replica) bool { return pod.Name == leaving.Name && pod.Spec.NodeName != "" }
 	switch {
 	case leaving == nil:
-	case slices.ContainsFunc(set.Replicas, n.IsLeaving):
-		if n.now.Sub(n.Moves().Last()) >= maxAttempts {
+	case slices.ContainsFunc(set.Replicas, n.IsBeingEvicted):
+		if n.now.Sub(n.Moves().Last()) >= evictionRetryTime {
 			n.data.Moves, n.data.Leaving = n.data.Moves[:len(n.data.Moves)-1], nil
 		}
 	case slices.ContainsFunc(set.Replicas, isPlacedSuccessor):
@@ -134,14 +136,18 @@ func (m Moves) CountWithin(window time.Duration) int {
 }
 
 // HaveReachedLimit reports whether the last hour has had so many moves that only pods which have nothing to lose may still be evicted.
-func (m Moves) AreUsedUp(replicas int32) bool { return m.haveReached(movesPerReplica * int(replicas)) }
-
-// HaveReachedHardLimit reports whether the last hour has had so many moves that no pod at all may be evicted.
-func (m Moves) AreAllUsedUp(replicas int32) bool {
-	return m.haveReached(harmlessMovesPerReplica * int(replicas))
+func (m Moves) HaveReachedLimit(replicas int32) bool {
+	return m.lastHourHasAtLeast(movesPerReplica * int(replicas))
 }
 
-func (m Moves) haveReached(limit int) bool { return len(m.within(time.Hour)) >= min(maxMoves, limit) }
+// HaveReachedHardLimit reports whether the last hour has had so many moves that no pod at all may be evicted.
+func (m Moves) HaveReachedHardLimit(replicas int32) bool {
+	return m.lastHourHasAtLeast(harmlessMovesPerReplica * int(replicas))
+}
+
+func (m Moves) lastHourHasAtLeast(limit int) bool {
+	return len(m.within(time.Hour)) >= min(maxMoves, limit)
+}
 
 // HaveLeft reports whether a pod was evicted from a node in the last day, because that node had no room for it.
 func (m Moves) HaveLeft(node string) bool {
@@ -153,7 +159,7 @@ func (m Moves) HaveLeft(node string) bool {
 func (m Moves) MayHaveReturned(pod *pods.Replica) bool {
 	return slices.ContainsFunc(m.within(retryLeftNode), func(move kube.Move) bool {
 		createdAfter := pod.CreationTimestamp.Sub(move.Time.Time)
-		return move.Node == pod.Spec.NodeName && createdAfter > -clockSkew && createdAfter < maxLeaving
+		return move.Node == pod.Spec.NodeName && createdAfter > -clockSkew && createdAfter < maxSuccessorWait
 	})
 }
 

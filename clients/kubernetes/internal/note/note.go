@@ -73,7 +73,7 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 	holds := n.stored.HoldsFor(declared.Resources)
 	for _, r := range pods.Resources {
 		if !holds[r] {
-			n = n.forget(r, template[r]).RecordEdit(r)
+			n = n.resetResource(r, template[r]).RecordEdit(r)
 		}
 	}
 	n.data.Template = pods.CPUAndMemory(declared.Resources)
@@ -81,7 +81,7 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 }
 
 // resetResource drops all that the note says about one resource, because somebody has written another amount into the template.
-func (n Note) forget(r pods.Resource, declared pods.Amount) Note {
+func (n Note) resetResource(r pods.Resource, declared pods.Amount) Note {
 	replace := func(stored *corev1.ResourceRequirements) *corev1.ResourceRequirements {
 		if stored == nil {
 			return nil
@@ -141,7 +141,7 @@ func (n Note) IsEmpty() bool {
 	switch {
 	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0, n.LeastMemory() != pods.Amount{}:
 		return false
-	case n.HasOwnSize(), n.goal.LentCPU != pods.Amount{}, d.Rollback != nil, d.LimitAlone:
+	case n.GoalDiffersFromTemplate(), n.goal.LentCPU != pods.Amount{}, d.Rollback != nil, d.LimitAlone:
 		return false
 	default:
 		return cmp.Or(d.Failure, d.ResizeFailure, d.Refusal, d.TemporaryFailure, d.FixedCPU) == nil && len(d.Moves) == 0
@@ -151,9 +151,9 @@ func (n Note) IsEmpty() bool {
 // withoutExpired returns the note's data without the failures and evictions that are too old to matter.
 func (n Note) withoutExpired() kube.Note {
 	d := n.data
-	d.Failure, d.ResizeFailure = n.recent(d.Failure), n.recent(d.ResizeFailure)
-	d.TemporaryFailure, d.FixedCPU = n.recent(d.TemporaryFailure), n.recent(d.FixedCPU)
-	d.Moves, d.Leaving = n.Moves().within(retryLeftNode), n.Leaving()
+	d.Failure, d.ResizeFailure = n.unlessExpired(d.Failure), n.unlessExpired(d.ResizeFailure)
+	d.TemporaryFailure, d.FixedCPU = n.unlessExpired(d.TemporaryFailure), n.unlessExpired(d.FixedCPU)
+	d.Moves, d.Leaving = n.Moves().within(retryLeftNode), n.UnfinishedEviction()
 	// An expired lack of room is kept for a while, because it still applies to a pod whose cgroup has to be repaired (see WhyNoRoom).
 	if d.Refusal != nil && n.now.Sub(d.Refusal.Until.Time) > RetrySize {
 		d.Refusal = nil
@@ -188,7 +188,7 @@ func (n Note) Size() pods.Size { return n.Template().Overlaid(pods.SizeOf(n.data
 // ChangeTime returns when the size last changed, or when it was found to be ahead of the pods (see IsAheadOfPods). It is zero for a note
 // that is not stored. It is also zero if the stored time is in the future, because a wrong clock must not delay the fallback to an earlier
 // size.
-func (n Note) Changed() time.Time {
+func (n Note) ChangeTime() time.Time {
 	if n.data.Time.Sub(n.now) > model.MaxClockError {
 		return time.Time{}
 	}
@@ -255,13 +255,13 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	}
 	hasRun := len(replicas) == 0 || slices.ContainsFunc(replicas, func(pod *pods.Replica) bool {
 		// A pod that has had more memory all along does not show that the size is enough.
-		hadMore := pod.Granted[pods.Memory].Request > before[pods.Memory].Request && pod.OwnResize.Before(n.Changed())
+		hadMore := pod.Granted[pods.Memory].Request > before[pods.Memory].Request && pod.AgentResizeTime.Before(n.ChangeTime())
 		return pod.HasStarted() && !pod.Granted.IsBelow(before) && !hadMore
 	})
 	previous, hasPrevious := n.Previous()
 	switch {
 	case n.IsRollingOut(): // The fallback stays the size that ran before the rollout.
-	case n.IsAhead() && hasPrevious, !hasRun && hasPrevious:
+	case n.IsAheadOfPods() && hasPrevious, !hasRun && hasPrevious:
 		n.data.Previous = new(previous.AtMost(size).Requirements())
 	default:
 		n.data.Previous = new(before.Requirements())
@@ -299,7 +299,7 @@ func (n Note) RecordEditRolledOut(r pods.Resource) Note {
 }
 
 // AmountBeforeEdit returns the template's amount of a resource before it was edited. It is empty if the workload had no note then.
-func (n Note) Unedited(r pods.Resource) pods.Amount { return pods.SizeOf(n.data.Unedited)[r] }
+func (n Note) AmountBeforeEdit(r pods.Resource) pods.Amount { return pods.SizeOf(n.data.Unedited)[r] }
 
 // LeastMemory returns the minimum memory for a new pod whose memory differs from the present template's, such as a pod of an earlier
 // revision. It is empty if there is no minimum.
@@ -313,10 +313,10 @@ func (n Note) RecordLeastMemory(least pods.Amount) Note {
 
 // IsAheadOfPods reports whether the noted size is one that a running pod cannot get in place, for example because its node is full. New
 // pods get the size all the same, as they may run on another node.
-func (n Note) IsAhead() bool { return n.data.Ahead }
+func (n Note) IsAheadOfPods() bool { return n.data.Ahead }
 
 // RecordAheadOfPods records that a running pod cannot get the noted size in place.
-func (n Note) RecordAhead() Note {
+func (n Note) RecordAheadOfPods() Note {
 	n.data.Ahead, n.data.Time = true, metav1.NewTime(n.now)
 	return n
 }
@@ -329,7 +329,7 @@ func (n Note) RecordCaughtUp() Note {
 
 // HasLimitAboveRequest reports whether the agent has raised only the memory limit of a pod whose request and limit were equal, because
 // there was no room for a higher request. The request is raised later, when there is room.
-func (n Note) HasLimitAlone() bool { return n.data.LimitAlone }
+func (n Note) HasLimitAboveRequest() bool { return n.data.LimitAlone }
 
 // RecordResize records that a pod is resized in place. The note only remembers whether that lifts the memory limit above a request that it
 // equalled (see HasLimitAboveRequest).
@@ -341,7 +341,7 @@ func (n Note) RecordResize(from, to pods.Size) Note {
 }
 
 // RecordRequestsEqualLimits records that all pods request as much memory as their limits again.
-func (n Note) RecordRequestsFollowed() Note {
+func (n Note) RecordRequestsEqualLimits() Note {
 	size := n.Size()
 	size[pods.Memory].Request = size[pods.Memory].Capacity()
 	n.data.LimitAlone = false
@@ -367,7 +367,7 @@ func (n Note) RecordRollout(size, ran pods.Size, oldTemplate kube.Rollback) Note
 	if n.IsRollingOut() { // The last rollout has not finished, so its size has not run.
 		previous, rollback = n.data.Previous, n.data.Rollback
 	}
-	n = n.startOver(size, size)
+	n = n.resetForTemplate(size, size)
 	n.data.Previous, n.data.Rollback = previous, rollback
 	return n
 }
@@ -383,14 +383,14 @@ func (n Note) RecordRolledOut() Note {
 func (n Note) RecordField(from, to pods.Size) Note {
 	origin, size := *cmp.Or(n.data.Origin, &n.data.Template), n.Size()
 	if !n.IsStored() || !to[pods.Memory].Exceeds(pods.SizeOf(origin)[pods.Memory]) {
-		return n.startOver(to, to)
+		return n.resetForTemplate(to, to)
 	}
 	for _, r := range pods.Resources {
 		if to[r] != from[r] {
 			size[r] = to[r]
 		}
 	}
-	n = n.startOver(size, to)
+	n = n.resetForTemplate(size, to)
 	n.data.Origin = &origin
 	return n
 }
@@ -401,7 +401,7 @@ func (n Note) IsOrigin(size pods.Size) bool {
 }
 
 // resetForTemplate returns the note for a template that the agent has just written. It keeps only the data that do not depend on the size.
-func (n Note) startOver(size, template pods.Size) Note {
+func (n Note) resetForTemplate(size, template pods.Size) Note {
 	d := n.replaceSize(size).data
 	n.data = kube.Note{
 		Size: d.Size, Template: template.Requirements(), Time: metav1.NewTime(n.now), Earlier: d.Earlier,

@@ -36,7 +36,7 @@ func InPool(w *pods.Workload, split kube.Split, pool string, now time.Time) *pod
 	}
 	view.Annotations = maps.Clone(w.Annotations)
 	for container, annotations := range obsolete {
-		merged := merge(w, container, annotations, now)
+		merged := mergeNotes(w, container, annotations, now)
 		delete(view.Annotations, kube.NotePrefix+container)
 		for _, prefix := range prefixes {
 			if _, ok := view.Annotations[prefix+container]; !ok {
@@ -55,7 +55,7 @@ func InPool(w *pods.Workload, split kube.Split, pool string, now time.Time) *pod
 
 // mergeNotes returns a note that is safe for a pod on any node. It starts with the note for all pods, or else with the template, and takes
 // each higher amount from the notes in the given annotations. It ignores their lower amounts, which may be too little for other nodes.
-func merge(w *pods.Workload, container string, annotations []string, now time.Time) string {
+func mergeNotes(w *pods.Workload, container string, annotations []string, now time.Time) string {
 	n := Read(w, container, now)
 	for _, annotation := range annotations {
 		if annotation == kube.NotePrefix+container {
@@ -77,7 +77,7 @@ func merge(w *pods.Workload, container string, annotations []string, now time.Ti
 		n.data.Size, n.data.Main = size.Requirements(), n.data.Main || other.data.Main
 		// Remember the pool's size as the agent's, so that its pods go back to the template if sizing is turned off.
 		n.data.Earlier = append(n.data.Earlier, other.data.Size)
-		if other.Changed().After(n.Changed()) {
+		if other.ChangeTime().After(n.ChangeTime()) {
 			n.data.Time = other.data.Time
 		}
 	}

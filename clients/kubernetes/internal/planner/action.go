@@ -85,7 +85,7 @@ type Step struct {
 	mayBeNudged bool              // the writes raise a memory limit that may need a nudge to take effect; see repair.go
 	isQuiet     bool              // the writes change nothing that a person would notice
 	isRescue    bool              // the writes give memory to a pod that was OOM-killed
-	isLeaving   bool              // the writes give a pod its template's size again, as its sizing is turned off
+	isSizingOff bool              // the writes give a pod its template's size again, as its sizing is turned off
 	changes     []sentence.Change // how the size changes, if the writes follow the recommendation
 	method      string            // how the writes make those changes, such as "resized the pod db-0 in place"
 }
@@ -127,7 +127,7 @@ func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
 func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
 
 // onlyReverts reports whether the writes restore an earlier size or take back lent CPU. Neither needs a recommendation.
-func (a *Action) onlyGoesBack() bool {
+func (a *Action) onlyReverts() bool {
 	return a.Event == Restored || a.Event == GaveWay || a.Event == EndedBoost
 }
 
@@ -256,20 +256,20 @@ func (w PatchField) ID() string { return "patch " + w.Annotation }
 
 // refuseForConstraint returns a refusal with the name of a constraint, such as "LimitRange small". The commands status and list show that
 // name.
-func constrain(name, format string, args ...any) *Action {
+func refuseForConstraint(name, format string, args ...any) *Action {
 	action := refuse(format, args...)
 	action.Constraint = name
 	return action
 }
 
 // refuseUnreadable returns the refusal for an object that could not be read.
-func unreadable(err error) *Action {
+func refuseUnreadable(err error) *Action {
 	return &Action{Outcome: Refuse, Reason: err.Error(), Obstacle: Obstacle{Cause: err}}
 }
 
 // refuseForFullNode returns a refusal whose constraint is that the pod's node is full.
-func lackRoom(pod *replica, format string, args ...any) *Action {
-	action := constrain("node "+pod.Spec.NodeName, format, args...)
+func refuseForFullNode(pod *replica, format string, args ...any) *Action {
+	action := refuseForConstraint("node "+pod.Spec.NodeName, format, args...)
 	action.lacksRoom, action.fullNode = true, pod.Spec.NodeName
 	return action
 }
@@ -279,7 +279,7 @@ func refuseForBudget(b *room.Budget) *Action {
 	if b == nil {
 		return nil
 	}
-	action := constrain(b.Name, "the %s has %s, which is not enough for all of its pods", b.Name, b.Capacity())
+	action := refuseForConstraint(b.Name, "the %s has %s, which is not enough for all of its pods", b.Name, b.Capacity())
 	action.budget, action.lacksRoom, action.fullNode = b, true, b.Node()
 	return action
 }
@@ -292,14 +292,14 @@ type cut struct {
 }
 
 // withRemark returns a copy of a refusal from refuseWithCut, with a remark appended to the cause of its cut.
-func (a *Action) adding(remark string) *Action {
+func (a *Action) withRemark(remark string) *Action {
 	extended := *a
 	extended.cut = &cut{a.cut.resource, a.cut.wanted, a.cut.cause + "; " + remark}
 	return &extended
 }
 
 // refuseWithCut returns a copy of an obstacle that also says how much of a resource the pod gets instead of the wanted amount.
-func cutTo(obstacle *Action, r pods.Resource, allowed, wanted pods.Amount) *Action {
+func refuseWithCut(obstacle *Action, r pods.Resource, allowed, wanted pods.Amount) *Action {
 	constraint := *obstacle
 	constraint.cut = &cut{r, wanted, obstacle.Reason}
 	constraint.Reason = fmt.Sprintf("it gets %s of %s instead of %s: %s", r.Describe(allowed), r, r.Describe(wanted), obstacle.Reason)

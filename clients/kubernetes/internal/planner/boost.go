@@ -103,7 +103,7 @@ func (b *booster) endBoost() *Action {
 		end, why := pod.boostEnd()
 		remaining := pod.Size[pods.CPU]
 		switch {
-		case pod.FindsNoRoom() && pod.Boost.IsForMove && !b.placement.isStranded(pod, time.Time{}):
+		case pod.FindsNoRoom() && pod.Boost.IsForMove && !b.placement.isStuckPending(pod, time.Time{}):
 			return nil
 		case pod.FindsNoRoom():
 			why = pod.DescribeNoRoom()
@@ -115,7 +115,7 @@ func (b *booster) endBoost() *Action {
 		case pod.Boost.IsForMove && b.temporary.isWanted:
 			// The pod was moved to get this CPU, so it keeps the CPU as temporary CPU. Otherwise a node autoscaler would remove the room
 			// again. Only a resize marks a boost as ended, so the pod loses one millicore.
-			remaining = remaining.AtLeast(lessAMillicore(pod.CPU))
+			remaining = remaining.AtLeast(minusOneMillicore(pod.CPU))
 		}
 		b.revisitAfter(BlockedInterval) // The API server may reject the resize.
 		// The pod's owner can write any amount to return to into the annotation, so that amount has to pass admission too.
@@ -155,7 +155,7 @@ func (r *replica) recordBoost(now time.Time) *Action {
 	case r.GrantedCPU() != boosted:
 		removal := AnnotatePod{Pod: r.Pod, Name: kube.BoostPrefix + r.Container.Name}
 		return write(Recorded, NextStepDelay, "recorded that the startup boost of the pod "+r.Name+" is over", removal)
-	case r.Obstacle() == nil: // The kubelet has not answered yet.
+	case r.ResizeObstacle() == nil: // The kubelet has not answered yet.
 		return nil
 	}
 	delay := r.boostRetryDelay()
@@ -169,7 +169,7 @@ func (r *replica) recordBoost(now time.Time) *Action {
 // boostRetryDelay returns how long to leave the CPU of a boosted pod alone after its kubelet has not applied a resize.
 func (r *replica) boostRetryDelay() time.Duration {
 	switch {
-	case !r.IsBlocked(), !r.IsSeen(), r.Obstacle().Reason != corev1.PodReasonInfeasible: // Nothing says that the boost cannot end.
+	case !r.IsResizeBlocked(), !r.IsSpecObserved(), r.ResizeObstacle().Reason != corev1.PodReasonInfeasible: // Nothing says that the boost cannot end.
 		return 0
 	case r.CPU.Exceeds(r.GrantedCPU()), r.Size[pods.Memory] != r.Granted[pods.Memory]:
 		// The resize also raises the CPU or changes the memory, which may be what the kubelet refuses.
@@ -187,5 +187,5 @@ func (b *booster) endBoosts() *Action {
 	if !b.Agent.MayPatchPods {
 		return b.endBoost()
 	}
-	return first(b.recordBoosts, b.endBoost)
+	return firstOf(b.recordBoosts, b.endBoost)
 }

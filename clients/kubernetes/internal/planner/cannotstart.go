@@ -20,7 +20,7 @@ const (
 	// maxMissing is how long a pod may be missing until it counts as refused.
 	maxMissing = 20 * time.Second
 	// maxFallbackTime is how long it takes to try all earlier sizes for a pod that is refused.
-	maxFallbacks = 3 * maxMissing
+	maxFallbackTime = 3 * maxMissing
 	// maxPending is how long a new pod may wait for a node if no cluster autoscaler says that it adds one. The agent waits twice as
 	// long if it may not read the Events.
 	maxPending = time.Minute
@@ -40,8 +40,8 @@ type starter struct {
 	*facts
 
 	placement       *placement
-	budgets         *budgets
-	gate            *gate
+	roomChecker     *roomChecker
+	evictionChecker *evictionChecker
 	withdrawer      *withdrawer
 	fieldChanger    *fieldChanger
 	templateChanger *templateChanger
@@ -51,7 +51,7 @@ type starter struct {
 //
 //   - A resize has failed with a message that names sizeAnnotation, and a person has removed that annotation since.
 //   - A pod has found no node, and a node has room by now. A snapshot from the caches has no nodes, so it never clears this failure.
-func (s *starter) reviewFailure() note.Note {
+func (s *starter) clearResolvedFailure() note.Note {
 	refusal, failure := s.note.ResizeFailure(), s.note.StartFailure()
 	if refusal != nil && strings.Contains(refusal.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
 		return s.note.RecordRolloutAllowed()
@@ -65,17 +65,17 @@ func (s *starter) reviewFailure() note.Note {
 // hasFoundRoom reports whether there is room by now for a size with which a pod found no node.
 func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	failed, since := pods.SizeOf(failure.Size), failure.NoNodeSince.Time
-	if s.findPod(func(pod *replica) bool { return pod.Size.Has(failed) && pod.FindsNoRoom() }) != nil {
+	if s.findPod(func(pod *replica) bool { return pod.Size.HasRequestsOf(failed) && pod.FindsNoRoom() }) != nil {
 		return false // The scheduler still finds no node for a pod of that size.
 	}
 	wasResizedToIt := func(pod *replica) bool {
-		return pod.OwnResize.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed)
+		return pod.AgentResizeTime.After(since) && pod.IsGranted() && !pod.Granted.IsBelow(failed)
 	}
 	if s.findPod(wasResizedToIt) != nil {
 		return true
 	}
 	pod := s.findPod(func(pod *replica) bool {
-		return pod.Granted.IsBelow(failed) && s.checkRelease(pod, pods.Memory, failed[pods.Memory]) == nil
+		return pod.Granted.IsBelow(failed) && s.checkEarlierRelease(pod, pods.Memory, failed[pods.Memory]) == nil
 	})
 	if pod == nil {
 		return false
@@ -135,7 +135,7 @@ func (s *starter) findRefusal() string {
 	if words := s.set.FindRefusal(s.requireConstraints().FailedCreates); words != "" {
 		return dryrun.Quote(words)
 	}
-	switch obstacle := s.budgets.checkNewPod(s.nextSize()); {
+	switch obstacle := s.roomChecker.checkNewPod(s.nextSize()); {
 	case obstacle != nil:
 		return obstacle.Reason
 	case s.Workload.Kind == pods.CronJob: // Its Job may be suspended.
@@ -153,7 +153,7 @@ func (s *starter) findRefusal() string {
 // but an admission policy or a quota may have changed since.
 func (s *starter) unblockRefusedPods() *Action {
 	fallbacks := s.note.Fallbacks()
-	if len(fallbacks) == 0 || !s.isPodOverdue(s.note.Changed()) {
+	if len(fallbacks) == 0 || !s.isPodOverdue(s.note.ChangeTime()) {
 		return nil
 	}
 	if !s.note.IsRollingOut() && s.Agent.Webhook != WebhookRegistered {
@@ -168,7 +168,7 @@ func (s *starter) unblockRefusedPods() *Action {
 	if fallbacks[0] == s.note.Size() {
 		fallbacks = fallbacks[len(fallbacks)-1:]
 	}
-	why, obstacle, fallback := s.findRefusal(), s.budgets.checkNewPod(s.nextSize()), fallbacks[0]
+	why, obstacle, fallback := s.findRefusal(), s.roomChecker.checkNewPod(s.nextSize()), fallbacks[0]
 	isByPolicy := obstacle == nil
 	if obstacle != nil && obstacle.budget != nil {
 		// A quota is full. Admission policies are checked before quotas, so the refusal may still come from a policy.
@@ -245,7 +245,7 @@ func (s *starter) isRefusedDespiteDryRun() bool {
 // That may free enough of the quota, and the controller has yet to try again.
 func (s *starter) hasReclaimedQuota(refusal string) bool {
 	loan := room.Loan{Namespace: s.Workload.Namespace, Amount: pods.Amount{Request: 1, Limit: 1}}
-	_, isPaused := s.Rests.Forbid(loan)
+	_, isPaused := s.LoanPauses.FindPausedPlace(loan)
 	return isPaused && strings.Contains(refusal, "exceeded quota")
 }
 
@@ -262,7 +262,7 @@ func (s *starter) restoreSize(failure note.CannotStart) *Action {
 		writes = []Write{template, s.setNote(n)}
 	}
 	for _, pod := range s.pods {
-		if s.hasGivenMoreThan(pod, n.Size()) {
+		if s.isPendingWithRaiseAbove(pod, n.Size()) {
 			writes = append(writes, s.shrinkPending(pod, n.Size())...)
 		}
 	}
@@ -285,13 +285,15 @@ func (s *starter) revertField() *Action {
 	}
 	var why string
 	var writes []Write
-	switch pod := s.findPod(func(pod *replica) bool { return pod.Size.Has(bad) && s.placement.isStranded(pod, time.Time{}) }); {
-	case pod != nil && isReverted && s.hasGivenMoreThan(pod, good):
+	switch pod := s.findPod(func(pod *replica) bool {
+		return pod.Size.HasRequestsOf(bad) && s.placement.isStuckPending(pod, time.Time{})
+	}); {
+	case pod != nil && isReverted && s.isPendingWithRaiseAbove(pod, good):
 		// The note still has the larger memory too. unblockPendingPods lowers both the note and the pod.
 		return nil
 	case pod != nil && bad.IsAbove(good): // Operators wait for a Pending pod rather than replace it.
 		why, writes = pod.DescribeNoRoom(), s.shrinkPending(pod, good)
-	case !isReverted && s.isRefusedFor(f):
+	case !isReverted && s.mayBeRefusedBecauseOf(f):
 		why = "new pods were refused (" + s.findRefusal() + ")"
 	default:
 		return nil
@@ -306,12 +308,12 @@ func (s *starter) revertField() *Action {
 
 // mayBeRefusedBecauseOf reports whether the last change of a custom resource's size may be why a pod is refused. A revert makes the
 // operator replace pods, so the agent needs evidence and does not simply try one.
-func (s *starter) isRefusedFor(f *field) bool {
+func (s *starter) mayBeRefusedBecauseOf(f *sizeField) bool {
 	from, to := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To)
 	if !s.isPodOverdue(f.last.Time.Time) {
 		return false
 	}
-	if s.budgets.checkNewPod(to) != nil {
+	if s.roomChecker.checkNewPod(to) != nil {
 		return to.IsAbove(from)
 	}
 	wasAdmitted := s.findPod(func(pod *replica) bool { return pod.CreationTimestamp.After(f.last.Time.Time) }) != nil

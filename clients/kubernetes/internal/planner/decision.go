@@ -17,21 +17,21 @@ type Decision struct {
 
 	// HasActiveChange says that the action is a step or the outcome of an active change: one that has passed the agent's rate limit, and
 	// has had no outcome so far. The other fields of this group are set only then.
-	IsOpen     bool
-	Size       pods.Size // the service's size once the change is over
-	Remainder  *Action   // the refusal with which the change will end because a constraint has cut it short, or nil
-	NotStarted bool      // a scale-down waits, and has taken nothing away yet; see agent.Error
-	Notice     string    // what people should read as an Event, although nothing is written
+	HasActiveChange bool
+	Size            pods.Size // the service's size once the change is over
+	Unapplied       *Action   // the refusal with which the change will end because a constraint has cut it short, or nil
+	NotStarted      bool      // a scale-down waits, and has taken nothing away yet; see agent.Error
+	Notice          string    // what people should read as an Event, although nothing is written
 	// NeedsServer says that the server has to confirm the recommendation before the writes are made, as it may have been withdrawn.
 	NeedsServer bool
 
-	HurriesChange bool          // the recommendation should skip the rate limit and the delay before its retry
-	Revisit       time.Duration // when to call Next again without an event, whatever becomes of a change
+	IsRescueOverdue bool          // the recommendation should skip the rate limit and the delay before its retry
+	Revisit         time.Duration // when to call Next again without an event, whatever becomes of a change
 
-	Outage           string     // why the workload lacks a pod, or a pod is OOM-killed because its resize has not taken effect
-	Problem, Warning string     // what people should know about the service; see diagnosis
-	Stake            room.Stake // the CPU that the service has borrowed or lacks, and the room that is kept for it
-	History          History    // for the next Snapshot
+	Outage           string           // why the workload lacks a pod, or a pod is OOM-killed because its resize has not taken effect
+	Problem, Warning string           // what people should know about the service; see diagnosis
+	Commitments      room.Commitments // the CPU that the service has borrowed or lacks, and the room that is kept for it
+	History          History          // for the next Snapshot
 
 	// These say what the snapshot lacked for a decision: Constraints, Constraints with HasAllNodes, or the volumes of the named claims. The
 	// agent reads what is missing, and calls Next again.
@@ -44,36 +44,36 @@ type Decision struct {
 
 // conclude turns the action of the first phase that had one into the decision. The action is nil if no phase had anything to do.
 func (p *planner) conclude(decided *Action) Decision {
-	d := Decision{Action: *cmp.Or(decided, &Action{Outcome: Done, Delay: Never}), IsOpen: p.isOpen}
+	d := Decision{Action: *cmp.Or(decided, &Action{Outcome: Done, Delay: Never}), HasActiveChange: p.hasActiveChange}
 	if len(d.Writes) > 0 && !p.mayWrite(&d.Action) {
 		d.Action = *wait(PollInterval, "the agent is paused")
 	}
 	if obstacle := p.checkWritesAdmitted(&d.Action); obstacle != nil {
 		d.Action = *obstacle
 	}
-	isEnding := p.isOpen && len(d.Writes) == 0 && d.Outcome != Wait
+	isEnding := p.hasActiveChange && len(d.Writes) == 0 && d.Outcome != Wait
 	if isEnding && p.found.lateAnswer != nil {
 		// A write was left out because its dry run is late. Nothing would make that write once the change is over, so the change has to
 		// wait.
 		d.Action = *p.found.lateAnswer
 	}
-	p.askAbout(&d.Action)
-	if p.isOpen {
-		d.Size, d.Notice = p.resultingSize(), p.explainer.notice(&d.Action)
+	p.addQuestionsFor(&d.Action)
+	if p.hasActiveChange {
+		d.Size, d.Notice = p.resultingSize(), p.explainer.fullNodeNotice(&d.Action)
 		d.NotStarted = d.Outcome == Wait && model.ScalesDown(p.Recommendation) && !p.hasBegunScaleDown()
-		d.NeedsServer = len(d.Writes) > 0 && !d.isRescue && !d.onlyGoesBack()
-		if unapplied := p.explainer.explainRemainder(); unapplied != nil && unapplied.Constraint != "" && d.Outcome != Refuse {
-			d.Remainder = unapplied
+		d.NeedsServer = len(d.Writes) > 0 && !d.isRescue && !d.onlyReverts()
+		if unapplied := p.explainer.explainUnapplied(); unapplied != nil && unapplied.Constraint != "" && d.Outcome != Refuse {
+			d.Unapplied = unapplied
 		}
 	} else {
-		d.HurriesChange = p.isRescueOverdue()
+		d.IsRescueOverdue = p.isRescueOverdue()
 	}
 	outage := p.diagnoser.describeOutage()
 	diagnosis := p.diagnoser.diagnose(outage)
 	d.Outage, d.Problem = cmp.Or(outage, p.diagnoser.describeStaleCgroup()), diagnosis.problem
 	d.Warning = cmp.Or(diagnosis.warning, p.explainer.describeAllHolders())
 	d.History = p.nextHistory(&d, diagnosis)
-	d.Stake = p.claimant.stake(d.History)
+	d.Commitments = p.commitmentReporter.commitments(d.History)
 	d.Revisit = p.found.revisit
 	d.NeedsConstraints, d.NeedsAllPods, d.NeedsVolumes = p.found.needsConstraints, p.found.needsAllPods, p.found.needsVolumes
 	d.Questions = p.found.questions
@@ -87,10 +87,10 @@ func (p *planner) isRescueOverdue() bool {
 		return false
 	}
 	// A target that the agent has not attempted yet is urgent after any recent kill. Otherwise only a kill since the attempt counts.
-	if p.History.attemptedMemory != p.offered[pods.Memory] {
-		return p.isRescue() && p.findPod(p.isShort) != nil
+	if p.History.attemptedMemory != p.serverTarget[pods.Memory] {
+		return p.isRescue() && p.findPod(p.isShortOfMemory) != nil
 	}
-	return p.findPod(func(pod *replica) bool { return pod.KillTime().After(p.History.attempted) }) != nil
+	return p.findPod(func(pod *replica) bool { return pod.KillTime().After(p.History.attemptTime) }) != nil
 }
 
 // mayWrite reports whether the agent may make the writes of an action, given that it may be paused: by a person, or because it has lost its
@@ -101,13 +101,13 @@ func (p *planner) mayWrite(action *Action) bool {
 		return false
 	case action.Event == EndedBoost, action.Event == Recorded: // These writes do not depend on the server.
 		return true
-	case action.onlyGoesBack():
+	case action.onlyReverts():
 		// A revert does not depend on the server either, but an agent that has just started first waits to learn whether changes are on
 		// hold.
 		return p.Recommendation != nil || !p.isStarting()
 	case p.Agent.Pause == agent.PausedByReconnect: // In the first minute of an outage, urgent raises, evictions and repairs go on.
 		isEviction := action.Event == Moved || action.Event == Replaced
-		isRescue := action.isRescue || (p.isOpen && p.isRescue())
+		isRescue := action.isRescue || (p.hasActiveChange && p.isRescue())
 		return isRescue || isEviction || p.findPod(p.repairer.needsRepair) != nil
 	default:
 		return p.Agent.Pause == agent.NotPaused
@@ -134,6 +134,6 @@ func (p *planner) resultingSize() pods.Size {
 	case len(p.pods) == 0:
 		return p.target.Requests()
 	default:
-		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.Size.Has(p.target) }), p.pods[0]).ReportedSize()
+		return cmp.Or(p.findPod(func(pod *replica) bool { return pod.Size.HasRequestsOf(p.target) }), p.pods[0]).ReportedSize()
 	}
 }

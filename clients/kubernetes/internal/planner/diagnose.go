@@ -11,7 +11,7 @@ import (
 )
 
 // maxResizeDelay is how long a resize may fail to take effect before the agent reports it.
-const maxRepair = 30 * time.Second
+const maxResizeDelay = 30 * time.Second
 
 // diagnoser describes what is wrong with the pods of a service, for people to read. It also runs between two changes, when no outcome of a
 // change would report, for example, that a kubelet has not applied a resize or that a pod is missing.
@@ -26,7 +26,7 @@ type diagnoser struct {
 // fails, are warnings.
 type diagnosis struct {
 	problem, warning string
-	isSettled        bool // no pod is waiting for another size
+	isStable         bool // no pod is waiting for another size
 }
 
 // diagnose checks all pods, and keeps the last problem and the last warning that it finds. The outage is the result of describeOutage.
@@ -43,36 +43,36 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 	isOverdue := func(since time.Time) bool {
 		isStable = false
 		d.revisitAfter(min(RefusedInterval, max(5*PollInterval, d.since(since)/30)))
-		return d.since(since) > maxRepair
+		return d.since(since) > maxResizeDelay
 	}
 	cause := strings.TrimSuffix(": "+cmp.Or(d.found.obstacle, d.History.obstacle), ": ")
 	for _, pod := range d.pods {
 		switch cgroup, isStale := d.staleCgroup(pod); {
 		case pod.IsDeferred() && !isStale && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit:
 			// The resize that waits does not raise the memory limit, so the wait causes no OOM kill.
-			if d.since(pod.Obstacle().LastTransitionTime.Time) > maxRepair {
-				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.Obstacle().Message)
+			if d.since(pod.ResizeObstacle().LastTransitionTime.Time) > maxResizeDelay {
+				warning = fmt.Sprintf("the resize of the pod %s waits for room on its node: %s", pod.Name, pod.ResizeObstacle().Message)
 			}
 			isStable = false
 			d.revisitAfter(BlockedInterval)
-		case pod.IsBlocked():
-			if isOverdue(pod.Obstacle().LastTransitionTime.Time) {
-				report(pod.Granted, pod.Size, fmt.Sprintf("the resize of the pod %s did not take: %s%s", pod.Name, pod.Obstacle().Message, cause))
+		case pod.IsResizeBlocked():
+			if isOverdue(pod.ResizeObstacle().LastTransitionTime.Time) {
+				report(pod.Granted, pod.Size, fmt.Sprintf("the resize of the pod %s did not take: %s%s", pod.Name, pod.ResizeObstacle().Message, cause))
 			}
 		case isStale && !pod.KillTime().IsZero():
 			if isOverdue(cgroup.Since) {
 				problem = describeEarlierLimit(pod) + cause
 			}
-		case d.podSizer.owedMemory(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
+		case d.podSizer.minMemoryAfterKill(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
 			isStable = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed with less memory than its service has%s", pod.Name, cause)
 		case d.findKilledFollower(pod) != nil && cause != "":
 			isStable = false
 			problem = fmt.Sprintf("an init container of the pod %s is OOM-killed%s", pod.Name, cause)
-		case pod.rejection != nil && d.isShort(pod):
+		case pod.rejection != nil && d.isShortOfMemory(pod):
 			isStable = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed, and %s", pod.Name, describeRejection(pod.rejection))
-		case d.isShortBehindARollout(pod) && cause != "":
+		case d.lacksRaiseDuringRollout(pod) && cause != "":
 			isStable = false
 			warning = fmt.Sprintf("the pod %s was OOM-killed, and lacks its raise during a rollout%s", pod.Name, cause)
 		case pod.IsBoostKept:
@@ -99,11 +99,11 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 
 // lacksRaiseDuringRollout reports whether an OOM-killed pod has less memory than the target while the workload is rolling out or paused.
 // The change itself only reports that it waits for somebody else's rollout.
-func (d *diagnoser) isShortBehindARollout(pod *replica) bool {
+func (d *diagnoser) lacksRaiseDuringRollout(pod *replica) bool {
 	if !d.Workload.RollingOut && !d.Workload.Paused {
 		return false
 	}
-	return d.isShort(pod) && pod.Size[pods.Memory].Capacity() < d.target[pods.Memory].Capacity()
+	return d.isShortOfMemory(pod) && pod.Size[pods.Memory].Capacity() < d.target[pods.Memory].Capacity()
 }
 
 // describeOutage says why the workload lacks a running pod, or returns "". It quotes the API server if a pod is refused. It quotes the
@@ -117,7 +117,7 @@ func (d *diagnoser) describeOutage() string {
 	for _, pod := range d.pods {
 		switch {
 		case d.since(pod.CreationTimestamp.Time) <= maxMissing:
-		case d.starter.hasGivenMoreThan(pod, d.note.Template()):
+		case d.starter.isPendingWithRaiseAbove(pod, d.note.Template()):
 			return "it lacks a pod, as " + pod.DescribeNoRoom()
 		case pod.Unschedulable() != nil && d.note.Moves().MayHaveLedTo(pod.Replica, pod.CreationTimestamp.Add(-maxNodeStart)):
 			return fmt.Sprintf("it lacks a pod since an eviction, as no node takes the pod %s (%s)", pod.Name, pod.Unschedulable().Message)
@@ -131,7 +131,7 @@ func (d *diagnoser) describeOutage() string {
 func (d *diagnoser) describeStaleCgroup() string {
 	for _, pod := range d.pods {
 		cgroup, isStale := d.staleCgroup(pod)
-		if isStale && d.isDown(pod) && d.since(cgroup.Since) > maxRepair {
+		if isStale && d.isDown(pod) && d.since(cgroup.Since) > maxResizeDelay {
 			return describeEarlierLimit(pod)
 		}
 	}

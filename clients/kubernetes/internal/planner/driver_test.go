@@ -60,7 +60,7 @@ type driver struct {
 
 	// The agent has these only in memory, like the serviceMemory of each service.
 	cgroups     *pods.Cgroups
-	rests       *room.Rests
+	rests       *room.LoanPauses
 	prober      *dryrun.Prober
 	sizeRecords map[types.UID]pods.SizeRecord
 }
@@ -68,7 +68,7 @@ type driver struct {
 // serviceMemory is what the agent keeps of a service between steps.
 type serviceMemory struct {
 	history     planner.History
-	stake       room.Stake
+	stake       room.Commitments
 	lastNewPod  time.Time
 	isPending   bool // a change has begun, and has no outcome yet
 	applyAt     time.Time
@@ -216,15 +216,15 @@ func (d *driver) reconcileIfDue(s *service) {
 	}
 	writes := len(s.writes)
 	s.lastWatch = s.step(byEvent)
-	hasOutcome := s.lastWatch.IsOpen && (s.lastWatch.Outcome == planner.Done || s.lastWatch.Outcome == planner.Refuse)
+	hasOutcome := s.lastWatch.HasActiveChange && (s.lastWatch.Outcome == planner.Done || s.lastWatch.Outcome == planner.Refuse)
 	if hasOutcome {
 		s.remembers.isPending = false
 	}
-	if hasOutcome || s.lastWatch.HurriesChange {
+	if hasOutcome || s.lastWatch.IsRescueOverdue {
 		s.remembers.applyAt = time.Time{}
 	}
 	delay := s.lastWatch.Revisit
-	if !s.lastWatch.IsOpen {
+	if !s.lastWatch.HasActiveChange {
 		delay = min(delay, s.lastWatch.Delay)
 	}
 	if len(s.writes) == writes { // Otherwise the events of its writes have it look again at once.
@@ -245,16 +245,16 @@ func (d *driver) shareRoom() {
 	cluster := &room.Cluster{Inventory: room.Inventory{SeesAllPods: d.seesAllPods}}
 	for _, s := range d.services {
 		if !s.remembers.stake.IsEmpty() {
-			cluster.Stakes = append(cluster.Stakes, s.remembers.stake)
+			cluster.Commitments = append(cluster.Commitments, s.remembers.stake)
 		}
 	}
-	if len(cluster.Stakes) > 0 || !d.rests.IsEmpty() {
+	if len(cluster.Commitments) > 0 || !d.rests.IsEmpty() {
 		cluster.Nodes, cluster.Neighbours, cluster.FailedCreates = list[corev1.Node](d, ""), d.neighbours(), d.events("FailedCreate")
 	}
 	d.rests = d.rests.Renewed(cluster, d.Now())
 	for _, s := range d.services {
 		for _, loan := range s.remembers.stake.Loans {
-			if _, isResting := d.rests.Forbid(loan); isResting {
+			if _, isResting := d.rests.FindPausedPlace(loan); isResting {
 				s.remembers.reconcileAt = time.Time{}
 			}
 		}

@@ -78,10 +78,10 @@ func TestResizeThatIsStuckIsAProblemOnlyIfThePodMayBeKilledForIt(t *testing.T) {
 func TestChangeThatIsUnderWaySaysWhatWillCutIt(t *testing.T) {
 	db := newService(t, withQuota(3600))
 	raise(db)
-	require.Equal(t, "ResourceQuota team", db.step(byAdmission).Remainder.Constraint)
+	require.Equal(t, "ResourceQuota team", db.step(byAdmission).Unapplied.Constraint)
 	db.run(15 * time.Second)
 	require.Equal(t, planner.Refuse, db.last.Outcome)
-	require.Nil(t, db.last.Remainder)
+	require.Nil(t, db.last.Unapplied)
 }
 
 func TestReplicaThatIsDownIsLookedAfterSoonerThanOtherRefusals(t *testing.T) {

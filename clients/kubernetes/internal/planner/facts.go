@@ -25,20 +25,20 @@ type facts struct {
 
 	// hasActiveChange says that a change has passed the agent's rate limit, that the server still asks for it or has seen it made, and
 	// that it has no outcome yet.
-	isOpen bool
+	hasActiveChange bool
 
-	current, offered pods.Size // the recommendation's current size and its target
-	target           pods.Size // the server's target without the resources that must stay as they are
-	remainder        *Action   // why the target is less than was recommended
-	replicas         int32     // what the workload should have
-	field            *field    // the field of a custom resource through which the change is made, or nil
-	whyInPlace       string    // why the change is not made through such a field
+	current, serverTarget pods.Size  // the recommendation's current size and its target
+	target                pods.Size  // the server's target without the resources that must stay as they are
+	unapplied             *Action    // why the target is less than was recommended
+	replicas              int32      // what the workload should have
+	field                 *sizeField // the field of a custom resource through which the change is made, or nil
+	whyInPlace            string     // why the change is not made through such a field
 
 	temporary    temporaryCPU // the CPU for a surge of load, which Recommendation, current and target leave out
 	seesExtraCPU bool         // the sizes of the pods include temporary CPU and boosts; see withExtraCPU
 	isBorrowing  bool         // the CPU that is being fitted is only temporary CPU or a startup boost
 
-	kept          []room.KeptRoom // the room on nodes for the pod that replaces an evicted one
+	keptRoom      []room.KeptRoom // the room on nodes for the pod that replaces an evicted one
 	cachedLedger  *room.Ledger    // see ledger
 	cachedAccount *room.Account   // see account
 
@@ -50,12 +50,12 @@ type facts struct {
 
 // maintainsPods reports whether the agent also acts on the service's pods between changes, for example to replace a pod that keeps being
 // OOM-killed. An agent that is only called to apply recommendations does not, and neither does a dry run.
-func (fs *facts) looksAfterPods() bool {
+func (fs *facts) maintainsPods() bool {
 	return fs.Agent.watches() && !fs.Agent.DryRun && (fs.Recommendation != nil || fs.IsLeaving)
 }
 
 // isChanging reports whether this step may begin a lasting change, that is, whether the active change is more than temporary CPU.
-func (fs *facts) isChanging() bool { return fs.isOpen && !fs.temporary.isAlone }
+func (fs *facts) isChanging() bool { return fs.hasActiveChange && !fs.temporary.isOnlyChange }
 
 // isResizingInPlace reports whether a lasting change is applied to the pods directly, and not through a custom resource.
 func (fs *facts) isResizingInPlace() bool { return fs.isChanging() && fs.field == nil }
@@ -76,7 +76,7 @@ func (fs *facts) ledger() *room.Ledger {
 	known := fs.requireConstraints()
 	if fs.cachedLedger == nil {
 		fs.cachedLedger = room.NewLedger(room.Inventory{
-			Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: known.SeesAllPods, Kept: slices.Concat(known.Kept, fs.kept),
+			Nodes: known.Nodes, Quotas: known.Quotas, Neighbours: known.Neighbours, SeesAllPods: known.SeesAllPods, Kept: slices.Concat(known.Kept, fs.keptRoom),
 			Departed: known.Departed,
 		}, fs.set)
 	}
@@ -86,7 +86,7 @@ func (fs *facts) ledger() *room.Ledger {
 // account returns the part of the ledger that the service can use: the quotas of its pods, and the nodes on which they run.
 func (fs *facts) account() *room.Account {
 	if fs.cachedAccount == nil {
-		fs.cachedAccount = fs.ledger().Account(fs.model().Replica)
+		fs.cachedAccount = fs.ledger().Account(fs.sampleNewPod().Replica)
 	}
 	return fs.cachedAccount
 }
@@ -142,7 +142,7 @@ func (fs *facts) unlessRejected(action *Action) *Action {
 
 // sampleNewPod returns a pod like the next one that the workload creates. It is based on an existing pod if there is one, because the
 // template does not show injected sidecars.
-func (fs *facts) model() *replica {
+func (fs *facts) sampleNewPod() *replica {
 	if len(fs.pods) > 0 {
 		return fs.successor(fs.pods[0])
 	}
@@ -154,11 +154,11 @@ func (fs *facts) model() *replica {
 
 // findField returns the field of a custom resource that sets the service's size, or a refusal if that field cannot be read. Both results
 // are nil if there is no such field.
-func (fs *facts) findField() (*field, *Action) {
+func (fs *facts) findField() (*sizeField, *Action) {
 	o := fs.Workload.Operated
 	switch {
 	case o != nil && o.Err != nil:
-		return nil, unreadable(o.Err)
+		return nil, refuseUnreadable(o.Err)
 	case o == nil || o.SizeFields[fs.Container] == nil:
 		return nil, nil
 	}
@@ -166,14 +166,14 @@ func (fs *facts) findField() (*field, *Action) {
 	if err != nil {
 		return nil, refuse("%v", err)
 	}
-	return &field{Field: o.SizeFields[fs.Container], declared: declared, last: note.ReadFieldChange(o, o.SizeFields[fs.Container])}, nil
+	return &sizeField{Field: o.SizeFields[fs.Container], declared: declared, last: note.ReadFieldChange(o, o.SizeFields[fs.Container])}, nil
 }
 
 // hasWholeCores reports whether the kubelet's static CPU manager may have given the container exclusive cores, which it would lose with a
 // fractional request. The server knows whether the container has such cores, and rounds its targets. The agent does not know, so it keeps
 // the cores whole wherever it chooses an amount itself: when it cuts a target, and for a boost.
 func (fs *facts) hasWholeCores() bool {
-	return fs.model().Size[pods.CPU].Request%pods.Core == 0 && fs.model().IsGuaranteed()
+	return fs.sampleNewPod().Size[pods.CPU].Request%pods.Core == 0 && fs.sampleNewPod().IsGuaranteed()
 }
 
 // unit returns the step to which an amount is rounded when a constraint cuts it.
@@ -190,7 +190,7 @@ func (fs *facts) unit(r pods.Resource) int64 {
 
 // fieldSize returns the size in a custom resource's field. Amounts that the field leaves out are taken from the pods, which got them from a
 // default.
-func (fs *facts) fieldSize(f *field) pods.Size {
+func (fs *facts) fieldSize(f *sizeField) pods.Size {
 	var defaults pods.Size
 	if len(fs.pods) > 0 {
 		defaults = fs.pods[0].Size.Resized(fs.current)
@@ -229,7 +229,7 @@ func (fs *facts) withLentCPU(size pods.Size) pods.Size {
 
 // setNote returns the write that stores a note.
 func (fs *facts) setNote(n note.Note) Write {
-	return SetNote{n.ToStore(note.Followers{IsMain: fs.isMain(), Own: fs.findOwnInit(n.Template().Requirements())})}
+	return SetNote{n.ToStore(note.Followers{IsMain: fs.isMain(), Own: fs.findIndependentInit(n.Template().Requirements())})}
 }
 
 // setNoteIfChanged returns the write that stores a note. It returns no write if the note is stored already, or if the API server has
@@ -246,7 +246,7 @@ func (fs *facts) setNoteIfChanged(n note.Note) []Write {
 func (fs *facts) withExtraCPU() *facts {
 	fs.requireConstraints()
 	actual := &facts{
-		Snapshot: fs.Snapshot, now: fs.now, note: fs.note, kept: fs.kept, found: fs.found,
+		Snapshot: fs.Snapshot, now: fs.now, note: fs.note, keptRoom: fs.keptRoom, found: fs.found,
 		target: pods.Size{pods.CPU: fs.temporary.target}, seesExtraCPU: true, isBorrowing: true,
 	}
 	var replicas []*pods.Replica

@@ -20,8 +20,8 @@ import (
 type fitter struct {
 	*facts
 
-	placement *placement
-	budgets   *budgets
+	placement   *placement
+	roomChecker *roomChecker
 }
 
 // fit returns as much of the change from present to want as check allows, for each resource on its own. It also returns the first
@@ -31,7 +31,7 @@ func (ft *fitter) fit(pod *replica, present, want pods.Size, check func(pods.Res
 		var obstacle *Action
 		fitted[r], obstacle = ft.fitAmount(pod, r, present[r], want[r], func(a pods.Amount) *Action { return check(r, a) })
 		if obstacle != nil && constraint == nil {
-			constraint = cutTo(obstacle, r, fitted[r], want[r])
+			constraint = refuseWithCut(obstacle, r, fitted[r], want[r])
 		}
 	}
 	return fitted, constraint
@@ -55,7 +55,7 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, present, want pods.Am
 			return false
 		}
 		// If a quota is full, the limit rises above the request only in a pod that was OOM-killed since its last resize.
-		isLastResort := obstacle.lacksRoom && ft.isShort(pod) && pod.WasKilledSinceResize()
+		isLastResort := obstacle.lacksRoom && ft.isShortOfMemory(pod) && pod.WasKilledSinceResize()
 		return obstacle.isOnFullNode() || isLastResort || pod.Size[r].Limit > pod.Size[r].Request
 	}
 	// Once request and limit may differ, that holds for the rest of the search. The limit may then meet another obstacle, such as a
@@ -77,19 +77,19 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, present, want pods.Am
 		obstacle = cmp.Or(nearer, obstacle) // The obstacle that the search meets last is the closest to the result.
 		return nearer == nil
 	}
-	fitted := approach(present, want, ft.unit(r), fits)
-	fitted = approach(fitted, pods.Amount{Request: want.Request, Limit: fitted.Limit}, ft.unit(r), fits)
+	fitted := furthestFitting(present, want, ft.unit(r), fits)
+	fitted = furthestFitting(fitted, pods.Amount{Request: want.Request, Limit: fitted.Limit}, ft.unit(r), fits)
 	if want.Limit > present.Limit && ft.target[r].Limit > 0 {
 		// The limit rises alone only if the target states one. A limit that is derived from its ratio to the request would rise again with
 		// every step.
-		fitted = approach(fitted, pods.Amount{Request: fitted.Request, Limit: want.Limit}, ft.unit(r), fits)
+		fitted = furthestFitting(fitted, pods.Amount{Request: fitted.Request, Limit: want.Limit}, ft.unit(r), fits)
 	}
 	return fitted, obstacle
 }
 
 // furthestFitting returns the amount that is closest to `to` on the way from `from`, and for which fits returns true. The request moves in
 // whole units, and the limit in proportion, so that a second call that starts at the result gets no further.
-func approach(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pods.Amount {
+func furthestFitting(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pods.Amount {
 	if from == to || fits(to) {
 		return to
 	}
@@ -111,8 +111,8 @@ func approach(from, to pods.Amount, unit int64, fits func(pods.Amount) bool) pod
 func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	return ft.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action {
 		raise := room.Raise{Resource: r, From: pod.Size[r], To: ft.withNudges(pod, r, amount)}
-		return cmp.Or(ft.checkAllowed(pod, r, want[r], amount), ft.budgets.checkLimitRanges(pod, r, raise.To), ft.checkNotRefused(pod, r, amount),
-			ft.budgets.checkRoom(pod, raise))
+		return cmp.Or(ft.checkAllowed(pod, r, want[r], amount), ft.roomChecker.checkLimitRanges(pod, r, raise.To), ft.checkNotRefused(pod, r, amount),
+			ft.roomChecker.checkRoom(pod, raise))
 	})
 }
 
@@ -124,16 +124,18 @@ func (ft *fitter) fitAllowed(pod *replica, want pods.Size) pods.Size {
 
 // checkAllowed returns what keeps a pod from an amount, apart from room.
 func (ft *fitter) checkAllowed(pod *replica, r pods.Resource, want, amount pods.Amount) *Action {
-	return cmp.Or(ft.checkNotFailed(pod, r, want), ft.budgets.checkLimitRanges(pod, r, amount), ft.budgets.checkLimitRanges(ft.successor(pod), r, amount),
-		ft.checkInPlace(pod, r, pod.Size[r], amount), ft.checkRelease(pod, r, amount), ft.checkAdmitted(pod, r, amount))
+	return cmp.Or(ft.checkNotFailed(pod, r, want), ft.roomChecker.checkLimitRanges(pod, r, amount), ft.roomChecker.checkLimitRanges(ft.successor(pod), r, amount),
+		ft.checkInPlace(pod, r, pod.Size[r], amount), ft.checkEarlierRelease(pod, r, amount), ft.checkAdmitted(pod, r, amount))
 }
 
 // fitNote cuts the size that new pods get from the note, so that any pod could be replaced by one of that size. The argument asked has the
 // raise that a running pod asks for in this step, and is otherwise empty.
 func (ft *fitter) fitNote(present, want, asked pods.Size) (pods.Size, *Action) {
-	pod := ft.model()
+	pod := ft.sampleNewPod()
 	// If a pod's limit has been raised without its request, the pod that replaces it needs that limit too.
-	withLimitAlone := ft.findPod(func(pod *replica) bool { return ft.note.HasLimitAlone() && !pod.Size[pods.Memory].IsGuaranteed() })
+	withLimitAlone := ft.findPod(func(pod *replica) bool {
+		return ft.note.HasLimitAboveRequest() && !pod.Size[pods.Memory].IsGuaranteed()
+	})
 	return ft.fit(withLimitAlone, present, want, func(r pods.Resource, amount pods.Amount) *Action {
 		tried := want[r]
 		// A pod that was OOM-killed gets what its node has room for, even if the wanted size has failed before, and the pod that replaces
@@ -141,16 +143,16 @@ func (ft *fitter) fitNote(present, want, asked pods.Size) (pods.Size, *Action) {
 		// just fallen back to an earlier size, which has to start first.
 		awaitsFallback := ft.note.StartFailure() != nil && ft.set.CountMissing() > 0
 		isAskedFor := r == pods.Memory && amount.Request <= asked[r].Request
-		if isAskedFor && ft.findPod(ft.isShort) != nil && !awaitsFallback {
+		if isAskedFor && ft.findPod(ft.isShortOfMemory) != nil && !awaitsFallback {
 			tried = amount
 		}
 		return cmp.Or(
 			ft.checkNotFailed(nil, r, tried),
-			ft.budgets.checkLimitRanges(pod, r, amount),
+			ft.roomChecker.checkLimitRanges(pod, r, amount),
 			ft.checkInPlace(pod, r, present[r], amount),
 			ft.checkNoteAdmitted(r, present[r], amount),
-			ft.budgets.checkRoomForAll(ft.set.Replicas, room.Raise{Resource: r, From: present[r], To: amount}),
-			ft.checkNextNodes(r, present[r], amount, want),
+			ft.roomChecker.checkRoomForAll(ft.set.Replicas, room.Raise{Resource: r, From: present[r], To: amount}),
+			ft.checkNodesForNewPods(r, present[r], amount, want),
 		)
 	})
 }
@@ -160,17 +162,17 @@ func (ft *fitter) fitNote(present, want, asked pods.Size) (pods.Size, *Action) {
 func (ft *fitter) fitSuccessors(replicas []*pods.Replica, present, want pods.Size) (pods.Size, *Action) {
 	return ft.fit(nil, present, want, func(r pods.Resource, amount pods.Amount) *Action {
 		raise := room.Raise{Resource: r, From: present[r], To: amount}
-		obstacle := cmp.Or(ft.budgets.checkLimitRanges(ft.model(), r, amount), ft.budgets.checkRoomForAll(replicas, raise),
-			ft.budgets.checkSuccessorNodes(r, present, want))
+		obstacle := cmp.Or(ft.roomChecker.checkLimitRanges(ft.sampleNewPod(), r, amount), ft.roomChecker.checkRoomForAll(replicas, raise),
+			ft.roomChecker.checkSuccessorNodes(r, present, want))
 		if ft.Workload.NeedsSurge && amount.Exceeds(present[r]) {
-			obstacle = cmp.Or(obstacle, ft.budgets.checkQuotas(replicas, ft.set.CountMissing()+1, raise))
+			obstacle = cmp.Or(obstacle, ft.roomChecker.checkQuotas(replicas, ft.set.CountMissing()+1, raise))
 		}
 		if failure := ft.note.StartFailure(); failure != nil && ft.note.FindFailure(ft.attempt(nil, r, want[r])) == failure {
 			// Only a failure of new pods counts. A resize that kubelets have refused says nothing against new pods.
 			obstacle = ft.checkNotFailed(nil, r, want[r])
 		}
 		if amount.Request < present[r].Request {
-			obstacle = cmp.Or(obstacle, ft.checkProbe(r))
+			obstacle = cmp.Or(obstacle, ft.checkOperatorDryRun(r))
 		}
 		return cmp.Or(obstacle, ft.checkSuccessorsAdmitted(r, present[r], amount))
 	})
@@ -189,7 +191,7 @@ func (ft *fitter) mayRaiseLimitAlone(pod *replica, r pods.Resource) bool {
 	if r == pods.CPU {
 		return ft.isBorrowing
 	}
-	return ft.isShort(pod) || ft.isRescue()
+	return ft.isShortOfMemory(pod) || ft.isRescue()
 }
 
 // fitKubelet cuts a resize that the kubelet has not applied to the requests for which the kubelet's message says it has room. If the
@@ -204,7 +206,7 @@ func (ft *fitter) fitKubelet(pod *replica, before, asked pods.Size) pods.Size {
 		if shortage.Allows(r, ft.withNudges(pod, r, amount)) {
 			return nil
 		}
-		return lackRoom(pod, "the node has no room")
+		return refuseForFullNode(pod, "the node has no room")
 	})
 	if size == asked {
 		return before
@@ -218,7 +220,7 @@ func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, present, amount po
 	if !present.Exceeds(amount) {
 		return nil
 	}
-	resource, declared := ft.Workload.Resource(), ft.model().Size[r]
+	resource, declared := ft.Workload.Resource(), ft.sampleNewPod().Size[r]
 	if container := ft.set.Declared(); container != nil {
 		declared = pods.SizeOf(container.Resources)[r]
 	}
@@ -227,17 +229,17 @@ func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, present, amount po
 		// The pod's total request no longer depends on this container, so an init container sets it.
 		return ft.refuseForInit(pod, r)
 	case amount.Limit < present.Limit && ft.Workload.RestartsStuckResizes():
-		return constrain(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
+		return refuseForConstraint(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
 	case !declared.Exceeds(amount):
 		return nil
 	case ft.Workload.Operated != nil && ft.Workload.Operated.Err != nil:
-		return constrain("custom resource", "it is not known what the operator allows: %v", ft.Workload.Operated.Err)
+		return refuseForConstraint("custom resource", "it is not known what the operator allows: %v", ft.Workload.Operated.Err)
 	case r == pods.Memory && ft.Workload.DerivedSetting(ft.Container) != "":
 		setting := ft.Workload.DerivedSetting(ft.Container)
-		return constrain(setting, "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
+		return refuseForConstraint(setting, "the operator derives %s from the memory in its custom resource, so that falls only through the resource "+
 			"(docs/reference/agent.md)", setting)
 	default:
-		return ft.checkProbe(r)
+		return ft.checkOperatorDryRun(r)
 	}
 }
 
@@ -253,13 +255,13 @@ func (ft *fitter) refuseForInit(pod *replica, r pods.Resource) *Action {
 			name, largest = init.Name, request
 		}
 	}
-	return constrain("init container", "its pods reserve %s for the init container %s, so less would free nothing: lower that request, "+
+	return refuseForConstraint("init container", "its pods reserve %s for the init container %s, so less would free nothing: lower that request, "+
 		"or declare it with the request and limit of the main container, which it then follows", r.Quantity(largest), name)
 }
 
 // operatorDryRuns returns dry runs of a patch of the custom resource, one for each resource that falls below the amount declared there.
 // They show whether the operator would accept that amount.
-func (ft *fitter) probes(from, to pods.Size) (probes []Write) {
+func (ft *fitter) operatorDryRuns(from, to pods.Size) (operatorDryRuns []Write) {
 	f, _ := ft.findField()
 	if f == nil {
 		return nil
@@ -268,24 +270,24 @@ func (ft *fitter) probes(from, to pods.Size) (probes []Write) {
 		lowered := ft.fieldSize(f)
 		if to[r].Request < min(from[r].Request, lowered[r].Request) {
 			lowered[r] = to[r]
-			probes = append(probes, ProbeField{f.Field, f.SetResources(lowered.Requirements())[1:], r})
+			operatorDryRuns = append(operatorDryRuns, ProbeField{f.Field, f.SetResources(lowered.Requirements())[1:], r})
 		}
 	}
-	return probes
+	return operatorDryRuns
 }
 
 // checkOperatorDryRun refuses a decrease if the operator's webhook or schema has rejected its dry run.
-func (ft *fitter) checkProbe(r pods.Resource) *Action {
+func (ft *fitter) checkOperatorDryRun(r pods.Resource) *Action {
 	if err := ft.Rejections[ProbeField{Resource: r}.ID()]; err != nil {
-		return constrain(ft.Workload.Resource().String(), "the operator does not accept that: %v", err)
+		return refuseForConstraint(ft.Workload.Resource().String(), "the operator does not accept that: %v", err)
 	}
 	return nil
 }
 
 // checkNodesForNewPods stops a raise of the note's size with which new pods would find no node. A size that is larger than every node is
 // cut to what the present nodes of the pods can grant, or to the room that another node is known to have.
-func (ft *fitter) checkNextNodes(r pods.Resource, present, amount pods.Amount, want pods.Size) *Action {
-	obstacle := cmp.Or(ft.checkGranted(r, present, amount), ft.budgets.checkNodes(r, present, amount, want))
+func (ft *fitter) checkNodesForNewPods(r pods.Resource, present, amount pods.Amount, want pods.Size) *Action {
+	obstacle := cmp.Or(ft.checkGranted(r, present, amount), ft.roomChecker.checkNodes(r, present, amount, want))
 	if obstacle == nil || !ft.placement.mayRunElsewhere() {
 		return obstacle
 	}
@@ -320,7 +322,7 @@ func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
 		if goesThroughNewPods && !pod.IsDeferred() {
 			return false
 		}
-		return pod.IsBlocked() && pod.Size[r].Exceeds(pod.Granted[r]) && amount.Exceeds(pod.Granted[r])
+		return pod.IsResizeBlocked() && pod.Size[r].Exceeds(pod.Granted[r]) && amount.Exceeds(pod.Granted[r])
 	}
 	return cmp.Or(ft.findPod(func(pod *replica) bool { return isUngranted(pod) && !pod.IsDeferred() }), ft.findPod(isUngranted))
 }
@@ -328,26 +330,26 @@ func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
 // isRescuedByNewPods reports whether a replica that lacks memory depends on being replaced by a larger pod. A kubelet's refusal to resize
 // in place must then not lower the size of new pods.
 func (ft *fitter) isRescuedByNewPods() bool {
-	if !ft.note.IsAhead() {
+	if !ft.note.IsAheadOfPods() {
 		return ft.findPod(ft.needsNewPod) != nil
 	}
-	return ft.isRescue() || ft.note.Leaving() != nil || ft.findPod(ft.isShort) != nil
+	return ft.isRescue() || ft.note.UnfinishedEviction() != nil || ft.findPod(ft.isShortOfMemory) != nil
 }
 
 // attempt describes a change in the form in which the note compares it with earlier failures. The pod is nil for new pods.
 func (ft *fitter) attempt(pod *replica, r pods.Resource, amount pods.Amount) note.Attempt {
 	if pod == nil {
-		return note.Attempt{Resource: r, To: amount, IsShort: ft.findPod(ft.isShort) != nil}
+		return note.Attempt{Resource: r, To: amount, IsShortOfMemory: ft.findPod(ft.isShortOfMemory) != nil}
 	}
 	_, isStale := ft.staleCgroup(pod)
-	return note.Attempt{Resource: r, From: pod.Size[r], To: amount, Node: pod.Spec.NodeName, IsShort: ft.isShort(pod), AwaitsRepair: isStale}
+	return note.Attempt{Resource: r, From: pod.Size[r], To: amount, Node: pod.Spec.NodeName, IsShortOfMemory: ft.isShortOfMemory(pod), AwaitsRepair: isStale}
 }
 
 // checkNotRefused refuses a request for which the pod's kubelet has just said that it has no room, so that the agent does not ask again at
 // once.
 func (ft *fitter) checkNotRefused(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	if why := ft.note.WhyNoRoom(ft.attempt(pod, r, amount)); why != "" {
-		return lackRoom(pod, "%s", why)
+		return refuseForFullNode(pod, "%s", why)
 	}
 	return nil
 }
@@ -360,7 +362,7 @@ func (ft *fitter) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount
 		return nil
 	}
 	if r == pods.Memory && ft.followsUsage() {
-		return constrain(model.NotInPlace, "%s", ft.note.Describe(failure))
+		return refuseForConstraint(model.NotInPlace, "%s", ft.note.Describe(failure))
 	}
-	return constrain("earlier failure", "%s", ft.note.Describe(failure))
+	return refuseForConstraint("earlier failure", "%s", ft.note.Describe(failure))
 }

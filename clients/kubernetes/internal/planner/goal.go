@@ -23,11 +23,11 @@ func (fs *facts) nextGoal() note.Goal {
 	for _, r := range pods.Resources {
 		goal.Size[r] = fs.lastingGoal(r)
 	}
-	if fs.takesTarget(pods.Memory) {
+	if fs.adoptsTarget(pods.Memory) {
 		goal.NeedsRestart = fs.Recommendation.GetNeedsRestart() && fs.lowers(pods.Memory)
 	}
 	goal.LentCPU = fs.lentGoal()
-	if fs.isOpen && goal != last {
+	if fs.hasActiveChange && goal != last {
 		goal.Revision = fs.Recommendation.GetRevision()
 	}
 	return goal
@@ -35,7 +35,7 @@ func (fs *facts) nextGoal() note.Goal {
 
 // adoptsTarget reports whether the target of a resource becomes the goal: the change has passed the agent's rate limit, and is applied to
 // the pods in place.
-func (fs *facts) takesTarget(r pods.Resource) bool {
+func (fs *facts) adoptsTarget(r pods.Resource) bool {
 	if !fs.isResizingInPlace() || fs.target[r].Request == 0 {
 		return false
 	}
@@ -50,19 +50,19 @@ func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 	switch {
 	case fs.isOff(r):
 		return declared
-	case fs.takesTarget(r):
+	case fs.adoptsTarget(r):
 		return fs.target[r]
 	case r == pods.Memory && !fs.isSized(r) && fs.wasKilledAt(noted) && declared.Capacity() > noted.Capacity():
 		// The container was OOM-killed after the agent had lowered it, and its policy no longer allows a raise. The template has more.
 		return declared
-	case r == pods.CPU && fs.hasBecomeLasting():
+	case r == pods.CPU && fs.hasLastingCPUChanged():
 		return noted.MovedTo(fs.temporary.lasting)
 	case goal == pods.Amount{}, goal == declared: // The template decides until a recommendation changes the resource.
 		return goal
-	case goal.Request < noted.Request && goal.Request < fs.leastOffered(r).Request:
+	case goal.Request < noted.Request && goal.Request < fs.minOfCurrentAndTarget(r).Request:
 		// The server has withdrawn a scale-down that had not reached all pods. The goal goes back up to the size of new pods, or to the
 		// server's size if that is lower: an earlier scale-down may have reached all pods without being noted.
-		if least := fs.leastOffered(r); least.Request < noted.Request {
+		if least := fs.minOfCurrentAndTarget(r); least.Request < noted.Request {
 			return least
 		}
 		return noted
@@ -73,7 +73,7 @@ func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 
 // hasLastingCPUChanged reports whether the lasting CPU has changed while the pods have lent CPU on top of it. Their total stays the same,
 // so no resize is needed and no target asks for the change, but the goal has to follow it.
-func (fs *facts) hasBecomeLasting() bool {
+func (fs *facts) hasLastingCPUChanged() bool {
 	n, t := fs.note, &fs.temporary
 	switch noted := n.Size()[pods.CPU]; {
 	case n.Goal().LentCPU == pods.Amount{}, noted.MovedTo(t.lasting) == noted, IsHeld(fs.Recommendation):
@@ -83,7 +83,7 @@ func (fs *facts) hasBecomeLasting() bool {
 	case noted.Exceeds(t.lasting):
 		// The server's lasting CPU is below the note's. The lent CPU may only hide a raise from the server, so the lower amount counts only
 		// if no change of CPU is pending, and no pod is still waiting for the noted size.
-		return t.current == t.target && !n.IsAhead()
+		return t.current == t.target && !n.IsAheadOfPods()
 	default:
 		return true
 	}
@@ -93,7 +93,7 @@ func (fs *facts) hasBecomeLasting() bool {
 // pin or a person's resize, which move that range. It stays during a cool-down or a hold, which only keep the target from reaching the
 // recommended amount.
 func (fs *facts) withinRecommendation(r pods.Resource, goal pods.Amount) pods.Amount {
-	least, most := fs.leastOffered(r), fs.mostOffered(r)
+	least, most := fs.minOfCurrentAndTarget(r), fs.maxOfCurrentAndTarget(r)
 	if recommended := fs.recommended()[r]; recommended.Request > 0 {
 		most = most.AtLeast(recommended)
 		if recommended.Request < least.Request {
@@ -105,7 +105,7 @@ func (fs *facts) withinRecommendation(r pods.Resource, goal pods.Amount) pods.Am
 		return goal
 	case goal.Request < least.Request:
 		return least
-	case r == pods.Memory && fs.note.HasLimitAlone() && goal.Request <= most.Limit:
+	case r == pods.Memory && fs.note.HasLimitAboveRequest() && goal.Request <= most.Limit:
 		// A pod's limit was raised without its request for lack of room. The server does not know that the request is to follow.
 		return goal
 	case goal.Request > most.Request:
@@ -127,26 +127,26 @@ func (fs *facts) lentGoal() pods.Amount {
 		return t.lasting
 	case !fs.isSized(pods.CPU), !t.isActive:
 		return pods.Amount{}
-	case fs.isOpen && (isLent || t.isWanted || t.current != t.target):
+	case fs.hasActiveChange && (isLent || t.isWanted || t.current != t.target):
 		return t.target
 	case isLent, t.current.Exceeds(t.lasting):
-		return t.between(lent)
+		return t.clampToChange(lent)
 	default:
 		return pods.Amount{}
 	}
 }
 
 // minOfCurrentAndTarget returns the lower of the recommendation's current amount and its target.
-func (fs *facts) leastOffered(r pods.Resource) pods.Amount {
-	if target := fs.offered[r]; target.Request > 0 && target.Request < fs.current[r].Request {
+func (fs *facts) minOfCurrentAndTarget(r pods.Resource) pods.Amount {
+	if target := fs.serverTarget[r]; target.Request > 0 && target.Request < fs.current[r].Request {
 		return target
 	}
 	return fs.current[r]
 }
 
 // maxOfCurrentAndTarget returns the higher of the recommendation's current amount and its target.
-func (fs *facts) mostOffered(r pods.Resource) pods.Amount {
-	return fs.current[r].AtLeast(fs.offered[r])
+func (fs *facts) maxOfCurrentAndTarget(r pods.Resource) pods.Amount {
+	return fs.current[r].AtLeast(fs.serverTarget[r])
 }
 
 // Whoever may edit the workload can write any goal into its note, so the agent does not trust the note alone. A running pod is raised only
@@ -164,7 +164,7 @@ func (fs *facts) confirmedGoal(pod *replica, r pods.Resource) pods.Amount {
 	if fs.raises(r) || fs.lowers(r) || !fs.IsReported {
 		most = most.AtLeast(fs.target[r])
 	}
-	if r == pods.Memory && fs.note.HasLimitAlone() {
+	if r == pods.Memory && fs.note.HasLimitAboveRequest() {
 		most.Request = most.Capacity()
 	}
 	return goal.AtMost(most)
@@ -197,8 +197,8 @@ func (fs *facts) confirmedTemplate(pod *replica, r pods.Resource) pods.Amount {
 	if own, ok := cmp.Or(fs.Constraints, &Constraints{}).Declared[pod.UID]; ok && own[r].Request > 0 {
 		return declared.AtMost(pods.Amount{Request: own[r].Request, Limit: cmp.Or(own[r].Limit, declared.Limit)})
 	}
-	if fs.note.IsEdited(r) && fs.note.Unedited(r).Request > 0 {
-		return declared.AtMost(fs.note.Unedited(r))
+	if fs.note.IsEdited(r) && fs.note.AmountBeforeEdit(r).Request > 0 {
+		return declared.AtMost(fs.note.AmountBeforeEdit(r))
 	}
 	return declared
 }

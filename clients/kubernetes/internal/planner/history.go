@@ -23,15 +23,15 @@ type History struct {
 	// These describe the free capacity on nodes that the agent keeps for the service's next pods. See keptroom.go.
 	awaited     awaitedSuccessor
 	pendingRoom pendingRoom
-	kept        []room.KeptRoom // all room that is kept for the service
+	keptRoom    []room.KeptRoom // all room that is kept for the service
 
 	// These say when the agent last worked on a change, and which memory the target of that change had.
-	attempted       time.Time
+	attemptTime     time.Time
 	attemptedMemory pods.Amount
 
 	shortSince time.Time // since when a pod has needed more CPU or memory than its full node can give
 	notice     string    // the last Decision.Notice
-	noticed    time.Time // when that notice was given
+	noticeTime time.Time // when that notice was given
 }
 
 // nextHistory returns the history after a decision. No other code changes a History.
@@ -42,23 +42,23 @@ func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 	if p.found.isMissingPodAdmitted {
 		h.admittedSince = cmp.Or(p.History.admittedSince, p.now)
 	}
-	h.obstacle, h.refusedEviction = cmp.Or(p.found.obstacle, h.obstacle), p.gate.lastRefusal()
-	if diagnosis.isSettled {
+	h.obstacle, h.refusedEviction = cmp.Or(p.found.obstacle, h.obstacle), p.evictionChecker.lastRefusal()
+	if diagnosis.isStable {
 		h.obstacle = ""
 	}
-	kept := p.kept
+	kept := p.keptRoom
 	for _, write := range d.Writes {
 		if eviction, ok := write.(EvictPod); ok && eviction.recorded != nil { // The room has to be kept from this step on.
 			h.awaited, h.refusedEviction = p.awaitSuccessor(*eviction.recorded), ""
 			kept = h.awaited.kept
 		}
 	}
-	h.kept, h.pendingRoom = p.carryOverRoom(slices.Concat(kept, p.starter.roomForFallbacks()))
+	h.keptRoom, h.pendingRoom = p.carryOverRoom(slices.Concat(kept, p.starter.roomForFallbacks()))
 	if d.Notice != "" {
-		h.notice, h.noticed = d.Notice, p.now
+		h.notice, h.noticeTime = d.Notice, p.now
 	}
-	if p.isOpen {
-		h.attempted, h.attemptedMemory = p.now, p.offered[pods.Memory]
+	if p.hasActiveChange {
+		h.attemptTime, h.attemptedMemory = p.now, p.serverTarget[pods.Memory]
 	}
 	if len(d.Writes) == 0 { // Only a step without writes has run far enough to find all that the pods lack.
 		h.shortSince = p.mover.shortSince()
@@ -70,7 +70,7 @@ func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 // it, and conclude copies the result into the Decision.
 type findings struct {
 	obstacle             string        // what last kept a pod from getting its size
-	remainder            *Action       // the first obstacle that leaves a part of the change unapplied
+	unapplied            *Action       // the first obstacle that leaves a part of the change unapplied
 	rejectedRaise        *Action       // the first resize that the API server has rejected
 	lateAnswer           *Action       // the wait for a late dry run, if a write was left out for lack of its answer
 	revisit              time.Duration // when to call Next again without an event
@@ -84,4 +84,4 @@ type findings struct {
 
 func (f *findings) addObstacle(text string) { f.obstacle = text }
 
-func (f *findings) addRemainder(obstacle *Action) { f.remainder = cmp.Or(f.remainder, obstacle) }
+func (f *findings) addUnapplied(obstacle *Action) { f.unapplied = cmp.Or(f.unapplied, obstacle) }

@@ -97,10 +97,10 @@ func TestPodsOfAServiceThatTheAgentKnowsNothingOfKeepTheirSize(t *testing.T) {
 
 func TestStoppedAgentKeepsNoRoomForItsServices(t *testing.T) {
 	_, web := lendingFleet(t)
-	require.NotEmpty(t, web.lastWatch.Stake.Loans)
+	require.NotEmpty(t, web.lastWatch.Commitments.Loans)
 	web.agent.Pause = agent.PausedByToggle
 	web.run(tick)
-	require.True(t, web.lastWatch.Stake.IsEmpty())
+	require.True(t, web.lastWatch.Commitments.IsEmpty())
 }
 
 func TestDryRunDoesNotLookAfterPods(t *testing.T) {

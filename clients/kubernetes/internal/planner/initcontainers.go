@@ -31,7 +31,7 @@ func (fs *facts) ownFollowers() pods.Followers {
 	if !fs.isMain() {
 		return nil
 	}
-	return fs.Workload.FollowersOf(fs.Container, fs.model().Pod)
+	return fs.Workload.FollowersOf(fs.Container, fs.sampleNewPod().Pod)
 }
 
 // followersIn returns the init containers of a pod that follow its main container, even if a sidecar is being sized.
@@ -58,9 +58,9 @@ func (fs *facts) successor(pod *replica) *replica {
 // findIndependentInit returns the init containers that would look like followers if the main container were declared with the given
 // resources, but have a size of their own. That happens when the agent writes a size that equals theirs by chance. The result is indexed by
 // name and resource, and is stored as kube.Note.OwnInit.
-func (fs *facts) findOwnInit(template corev1.ResourceRequirements) map[string][2]bool {
+func (fs *facts) findIndependentInit(template corev1.ResourceRequirements) map[string][2]bool {
 	independent, following := map[string][2]bool{}, fs.ownFollowers()
-	for _, init := range fs.Workload.DeclaredInit(fs.model().Pod) {
+	for _, init := range fs.Workload.DeclaredInit(fs.sampleNewPod().Pod) {
 		isEqual := pods.FollowsIn(init.Resources, template)
 		for _, r := range pods.Resources {
 			isEqual[r] = isEqual[r] && !following[init.Name][r]

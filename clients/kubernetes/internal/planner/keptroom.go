@@ -37,7 +37,7 @@ type pendingRoom struct {
 // called Next yet. From then on, Decision.Commitments has that room.
 func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoom) {
 	for _, container := range note.Containers(w) {
-		kept = append(kept, loadFacts(&Snapshot{Service: Service{Workload: w, Container: container}, Agent: agent}, now).kept...)
+		kept = append(kept, loadFacts(&Snapshot{Service: Service{Workload: w, Container: container}, Agent: agent}, now).keptRoom...)
 	}
 	return kept
 }
@@ -48,34 +48,34 @@ func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoo
 // the note alone keeps only the room that an existing Pending pod could take anyway. Before there is such a pod, the agent relies on its
 // own History. Only an agent that has just started, and so has no History, believes the note.
 func (l *loader) loadKeptRoom() {
-	if l.note.Leaving() == nil {
+	if l.note.UnfinishedEviction() == nil {
 		l.keepRoomForLaterPod()
 		return
 	}
 	l.awaited = l.History.awaited
-	if slices.ContainsFunc(l.set.Replicas, l.note.IsLeaving) {
+	if slices.ContainsFunc(l.set.Replicas, l.note.IsBeingEvicted) {
 		return // The pod is still there, so the eviction has failed.
 	}
 	if successor := l.findNewestPendingPod(); successor != nil {
 		if l.hasLostItsRoom(successor) {
 			return
 		}
-		leastMemory := l.model().TotalSize(l.smallestSize())[pods.Memory].Request
+		leastMemory := l.sampleNewPod().TotalSize(l.smallestFallback())[pods.Memory].Request
 		for _, kept := range l.notedRoom(l.note) {
-			l.kept = append(l.kept, kept.LimitedTo(successor.Pod, leastMemory))
+			l.keptRoom = append(l.keptRoom, kept.LimitedTo(successor.Pod, leastMemory))
 		}
 		// The Pending pod may have to be replaced to get a smaller size, and then no pod shows the need for a moment.
-		l.awaited = awaitedSuccessor{evicted: l.note.Moves().Last(), until: l.now.Add(maxAwaitedSuccessor), kept: l.kept}
+		l.awaited = awaitedSuccessor{evicted: l.note.Moves().Last(), until: l.now.Add(maxAwaitedSuccessor), kept: l.keptRoom}
 		return
 	}
 	switch awaited := l.awaited; {
 	case awaited.evicted.Unix() == l.note.Moves().Last().Unix():
 		if l.now.Before(awaited.until) {
-			l.kept = awaited.kept
+			l.keptRoom = awaited.kept
 		}
 	case l.isStarting():
 		l.awaited = l.awaitSuccessor(l.note)
-		l.kept = l.awaited.kept
+		l.keptRoom = l.awaited.kept
 	}
 }
 
@@ -94,21 +94,21 @@ func (l *loader) keepRoomForLaterPod() {
 		return vacated.IsOn(pod.Spec.NodeName) && pod.CreationTimestamp.Unix() >= awaited.evicted.Unix()
 	}
 	if l.findPod(hasTakenRoom) == nil {
-		l.awaited, l.kept = awaited, []room.KeptRoom{vacated}
+		l.awaited, l.keptRoom = awaited, []room.KeptRoom{vacated}
 	}
 }
 
 // hasLostItsRoom reports whether a successor finds no node even with its smallest size, as when another pod has taken a part of its room.
 // The rest of the room is then of no use to the successor, and is better spent on a replica that is down for lack of memory.
 func (fs *facts) hasLostItsRoom(successor *replica) bool {
-	mayShrink := successor.HasExtraCPU || fs.hasGivenMoreThan(successor, fs.smallestSize())
-	triedFor := min(fs.since(fs.note.Moves().Last()), fs.since(successor.CreationTimestamp.Time), fs.since(successor.OwnResize))
+	mayShrink := successor.HasExtraCPU || fs.isPendingWithRaiseAbove(successor, fs.smallestFallback())
+	triedFor := min(fs.since(fs.note.Moves().Last()), fs.since(successor.CreationTimestamp.Time), fs.since(successor.AgentResizeTime))
 	return successor.FindsNoRoom() && !mayShrink && triedFor >= maxPending
 }
 
 // smallestFallback returns the last and smallest size to which a successor falls back if it finds no node.
-func (fs *facts) smallestSize() pods.Size {
-	if previous, ok := fs.note.Previous(); ok && fs.note.IsAhead() {
+func (fs *facts) smallestFallback() pods.Size {
+	if previous, ok := fs.note.Previous(); ok && fs.note.IsAheadOfPods() {
 		return fs.note.Template().AtMost(previous)
 	}
 	return fs.note.Template()
@@ -122,18 +122,18 @@ func (fs *facts) awaitSuccessor(n note.Note) awaitedSuccessor {
 // notedRoom returns the room that the successor of the note's last evicted pod may need: on the old node, and on the node that is expected
 // to take it.
 func (fs *facts) notedRoom(n note.Note) []room.KeptRoom {
-	leaving := n.Leaving()
+	leaving := n.UnfinishedEviction()
 	onOldNode, onNewNode := n.Size(), n.Size()
-	if previous, ok := n.Previous(); ok && n.IsAhead() && n.Moves().HaveLeft(leaving.From) {
+	if previous, ok := n.Previous(); ok && n.IsAheadOfPods() && n.Moves().HaveLeft(leaving.From) {
 		// The old node was full, so only the previous size fits there. In any other case, the successor may return with its new size.
 		onOldNode = previous
 	}
 	if leaving.TakesLentCPU {
 		onNewNode = fs.withLentCPU(onNewNode)
 	}
-	kept := []room.KeptRoom{room.KeepRoom(fs.Workload, leaving.Pod, leaving.From, fs.model().TotalSize(onOldNode))}
+	kept := []room.KeptRoom{room.KeepRoom(fs.Workload, leaving.Pod, leaving.From, fs.sampleNewPod().TotalSize(onOldNode))}
 	if leaving.To != "" {
-		kept = append(kept, room.KeepRoom(fs.Workload, leaving.Pod, leaving.To, fs.model().TotalSize(onNewNode)))
+		kept = append(kept, room.KeepRoom(fs.Workload, leaving.Pod, leaving.To, fs.sampleNewPod().TotalSize(onNewNode)))
 	}
 	return kept
 }

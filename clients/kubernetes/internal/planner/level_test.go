@@ -294,7 +294,7 @@ func nextUnderMinimum(snapshot *planner.Snapshot, now time.Time, least int64) pl
 			if q.To[pods.Memory].Request < least {
 				answer = dryrun.Answer{Size: q.From, Refusal: "rule 7", IsUnknown: q.From[pods.Memory].Request < least}
 			}
-			snapshot.Answers = append(snapshot.Answers, planner.Answered{Question: q, Answer: answer})
+			snapshot.Answers = append(snapshot.Answers, planner.AnsweredQuestion{Question: q, Answer: answer})
 		}
 	}
 }

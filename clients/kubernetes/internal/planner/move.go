@@ -25,7 +25,7 @@ const (
 	// restartTime is how long after an OOM kill a restarted container is assumed to have no work to lose yet.
 	restartTime = 30 * time.Second
 	// maxResizeTime is how long a kubelet may take for a resize without naming an obstacle.
-	maxResize = 2 * time.Minute
+	maxResizeTime = 2 * time.Minute
 	// shortageTime is how long a running replica has to be short of CPU or memory before it is moved, and also the least time between two
 	// such moves.
 	shortageTime = 10 * time.Minute
@@ -35,17 +35,17 @@ const (
 type mover struct {
 	*facts
 
-	fitter *fitter
-	gate   *gate
+	fitter          *fitter
+	evictionChecker *evictionChecker
 }
 
 // moveKilledPod evicts the next pod that was OOM-killed again because it cannot get more memory in place, whatever the obstacle is. Pods
 // whose successors fit on the same node go first, because no further pod is evicted while a successor is Pending.
 func (m *mover) moveKilledPod() *Action {
-	if action := m.moveKilledPodThat(func(pod *replica) bool { return !m.gate.needsOtherNode(eviction{pod: pod}) }); action != nil {
+	if action := m.moveKilledPodThat(func(pod *replica) bool { return !m.evictionChecker.needsOtherNode(eviction{pod: pod}) }); action != nil {
 		return action
 	}
-	return m.moveKilledPodThat(func(pod *replica) bool { return m.gate.needsOtherNode(eviction{pod: pod}) })
+	return m.moveKilledPodThat(func(pod *replica) bool { return m.evictionChecker.needsOtherNode(eviction{pod: pod}) })
 }
 
 func (m *mover) moveKilledPodThat(matches func(*replica) bool) *Action {
@@ -54,7 +54,7 @@ func (m *mover) moveKilledPodThat(matches func(*replica) bool) *Action {
 			return nil
 		}
 		m.revisitAfter(DownInterval)
-		if m.since(m.note.Changed()) < makeRoomTime || m.mayGrowInPlace(pod) || !matches(pod) {
+		if m.since(m.note.ChangeTime()) < makeRoomTime || m.mayGrowInPlace(pod) || !matches(pod) {
 			return nil
 		}
 		return m.move(eviction{pod: pod}, "it was OOM-killed again at "+pods.Memory.Quantity(pod.Granted[pods.Memory].Capacity()).String())
@@ -78,7 +78,7 @@ func (m *mover) makeRoomForRollout() *Action {
 		if m.mayGrowInPlace(pod) {
 			return nil
 		}
-		writes, whyNot := m.gate.evict(eviction{pod: pod, givesWayTo: waiting})
+		writes, whyNot := m.evictionChecker.evict(eviction{pod: pod, makesRoomFor: waiting})
 		if whyNot != "" {
 			m.found.addObstacle("it is not moved: " + whyNot)
 			return nil
@@ -91,7 +91,7 @@ func (m *mover) makeRoomForRollout() *Action {
 // lacksNotedMemory reports whether a successor of a pod would have more memory.
 func (m *mover) lacksNotedMemory(pod *replica) bool {
 	templateDecides := !m.note.IsStored() || m.note.IsEdited(pods.Memory)
-	if m.note.IsRollingOut() || (templateDecides && !m.returnsFromEarlierTemplate(pod)) {
+	if m.note.IsRollingOut() || (templateDecides && !m.successorUsesEarlierTemplate(pod)) {
 		return false // The template decides, and its controller replaces the pod.
 	}
 	// A raise in place stops a mebibyte short of a bound, to leave room for nudges (see repair.go). That difference is not worth an
@@ -113,7 +113,7 @@ func (m *mover) isKilledAgain(pod *replica) bool {
 		return false // This is the only ready replica, and it may have recovered. If it has not, its next kill is only seconds away.
 	case !pod.HasTriedResize() && !awaitsRaise && !m.needsNewPod(pod):
 		return false // The pod has got more memory since the kill, which may be enough.
-	case killed.After(m.note.Changed()):
+	case killed.After(m.note.ChangeTime()):
 		return true
 	}
 	// The kill is older than the noted size, as when the agent has reacted late. The kubelet backs off for up to five minutes, so the agent
@@ -122,17 +122,17 @@ func (m *mover) isKilledAgain(pod *replica) bool {
 	if pod.IsDown() {
 		runs++
 	}
-	return runs > 1 && killed.Sub(pods.LastTermination(pod.ContainerStatus).StartedAt.Time) < shortTime
+	return runs > 1 && killed.Sub(pods.LastTermination(pod.ContainerStatus).StartedAt.Time) < recentKillWindow
 }
 
 // mayGrowInPlace reports whether a pod is getting more memory on its node, or could get more by now. In that case the next step resizes the
 // pod, and no eviction is needed.
 func (m *mover) mayGrowInPlace(pod *replica) bool {
 	switch {
-	case pod.IsBlocked(), pod.rejection != nil:
+	case pod.IsResizeBlocked(), pod.rejection != nil:
 		return false
 	case pod.Size[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity():
-		return !pod.IsOwnResize() || m.since(pod.OwnResize) < maxResize
+		return !pod.IsLastResizeByAgent() || m.since(pod.AgentResizeTime) < maxResizeTime
 	}
 	fitted, _ := m.fitter.fitPod(pod, pod.Size.GrownTo(m.nextSizeOf(pod)))
 	return fitted[pods.Memory].Capacity() > pod.Size[pods.Memory].Capacity()
@@ -140,13 +140,13 @@ func (m *mover) mayGrowInPlace(pod *replica) bool {
 
 // move evicts a pod, or returns nil if the eviction check does not allow that.
 func (m *mover) move(e eviction, why string) *Action {
-	writes, whyNot := m.gate.evict(e)
+	writes, whyNot := m.evictionChecker.evict(e)
 	if whyNot != "" {
 		m.found.addObstacle("it is not moved: " + whyNot)
 		return nil
 	}
-	pod, size := e.pod, m.gate.successorSize(e)
-	if !m.gate.needsOtherNode(e) {
+	pod, size := e.pod, m.evictionChecker.successorSize(e)
+	if !m.evictionChecker.needsOtherNode(e) {
 		reason := fmt.Sprintf("evicted the pod %s, as %s, and cannot be resized in place; its successor gets %s", pod.Name, why, size)
 		return write(Replaced, PollInterval, reason, writes...)
 	}
@@ -166,7 +166,7 @@ func (m *mover) moveShortPod() *Action {
 	}
 	for _, pod := range slices.SortedStableFunc(slices.Values(m.pods), func(a, b *replica) int { return pods.LeaderLast(a.Replica, b.Replica) }) {
 		if why := m.whyShouldLeave(pod); why != "" && m.whyStaysShort(pod) == "" {
-			return m.move(m.evictionOfShort(pod), why)
+			return m.move(m.evictionOfShortPod(pod), why)
 		}
 	}
 	return nil
@@ -178,7 +178,7 @@ func (m *mover) whyShouldLeave(pod *replica) string {
 	switch {
 	case m.lacksFollowedRequest(pod) && waited >= makeRoomTime:
 		return "it uses more than it requests"
-	case !m.movesWhenShort() || !m.suffersOnItsNode(pod):
+	case !m.movesWhenShort() || !m.isStarvedOnFullNode(pod):
 		return ""
 	case waited >= shortageTime, HasReason(m.Recommendation, reason.CPUShortage):
 		return "it has stayed short for ten minutes"
@@ -195,7 +195,7 @@ func (m *mover) movesWhenShort() bool {
 
 // shortSince returns since when a pod has been short of CPU or memory on a full node, or zero if none is.
 func (m *mover) shortSince() time.Time {
-	if !m.looksAfterPods() || cmp.Or(m.findPod(m.suffersOnItsNode), m.findPod(m.lacksFollowedRequest)) == nil {
+	if !m.maintainsPods() || cmp.Or(m.findPod(m.isStarvedOnFullNode), m.findPod(m.lacksFollowedRequest)) == nil {
 		return time.Time{}
 	}
 	return cmp.Or(m.History.shortSince, m.now)
@@ -204,7 +204,7 @@ func (m *mover) shortSince() time.Time {
 // lacksFollowedRequest reports whether a pod uses more than it requests, and only a new pod can get a useful raise because the node is
 // full. It applies only to a request that follows the usage, that is, one that the server lowers and raises as the usage changes.
 func (m *mover) lacksFollowedRequest(pod *replica) bool {
-	if !pod.constraint.isOnFullNode() || !m.note.IsAhead() {
+	if !pod.constraint.isOnFullNode() || !m.note.IsAheadOfPods() {
 		return false
 	}
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
@@ -213,12 +213,12 @@ func (m *mover) lacksFollowedRequest(pod *replica) bool {
 }
 
 // isStarvedOnFullNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would help.
-func (m *mover) suffersOnItsNode(pod *replica) bool {
+func (m *mover) isStarvedOnFullNode(pod *replica) bool {
 	isThrottled := HasReason(m.Recommendation, reason.CPUShortage)
 	if pod.temporaryConstraint.isOnFullNode() {
 		return isThrottled
 	}
-	if !pod.constraint.isOnFullNode() || !m.note.IsAhead() {
+	if !pod.constraint.isOnFullNode() || !m.note.IsAheadOfPods() {
 		return false
 	}
 	if isThrottled {
@@ -229,7 +229,7 @@ func (m *mover) suffersOnItsNode(pod *replica) bool {
 
 // evictionOfShortPod returns the eviction of a running pod. If the pod lacks temporary CPU for a surge of load, its successor requests that
 // CPU from the start. Otherwise the successor would fit on the same full node again.
-func (m *mover) evictionOfShort(pod *replica) eviction {
+func (m *mover) evictionOfShortPod(pod *replica) eviction {
 	return eviction{pod: pod, isHealthy: true, takesLentCPU: pod.temporaryConstraint.isOnFullNode() && !m.lacksFollowedRequest(pod)}
 }
 
@@ -242,5 +242,5 @@ func (m *mover) whyStaysShort(pod *replica) string {
 	if m.note.Moves().MayHaveReturned(pod.Replica) {
 		return "a move has led back to that node today already"
 	}
-	return m.gate.whyStays(m.evictionOfShort(pod))
+	return m.evictionChecker.whyStays(m.evictionOfShortPod(pod))
 }

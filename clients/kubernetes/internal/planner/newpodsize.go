@@ -80,7 +80,7 @@ func (s *newPodSizer) amountBeforeRaise(r pods.Resource) pods.Amount {
 // more.
 func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	noted := s.note.Size()[r]
-	if !s.note.IsAhead() || noted == s.note.Template()[r] {
+	if !s.note.IsAheadOfPods() || noted == s.note.Template()[r] {
 		return noted
 	}
 	var wanted pods.Amount
@@ -106,7 +106,7 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 // in that time: the server forgets the OOM kills of a release while the release has no pod, and the eviction would be for nothing if the
 // note followed the lower recommendation.
 func (s *newPodSizer) awaitsSuccessor() bool {
-	return s.note.Leaving() != nil && s.set.CountMissing() > 0
+	return s.note.UnfinishedEviction() != nil && s.set.CountMissing() > 0
 }
 
 // isSizeOfSuccessorFixed reports whether the noted size must stay because no pod has been created since an eviction. The eviction check has
@@ -124,7 +124,7 @@ func (s *newPodSizer) isSizeOfSuccessorFixed() bool {
 // run elsewhere.
 func (s *newPodSizer) onlyLacksRoom(pod *replica) bool {
 	// The note is asked first, which saves reading the cluster in each step while the resize waits.
-	return pod.IsDeferred() && (s.note.IsAhead() || s.placement.mayRunElsewhere())
+	return pod.IsDeferred() && (s.note.IsAheadOfPods() || s.placement.mayRunElsewhere())
 }
 
 // withDefaults completes an amount that has no limit with the defaults that the pods have got from a LimitRange.
@@ -148,7 +148,7 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 	for _, pod := range s.pods {
 		// Only a pod that was OOM-killed with less than the owed memory counts. A pod that was killed with that much says nothing about a
 		// smaller size in a new template.
-		owed := s.podSizer.owedMemory(pod)
+		owed := s.podSizer.minMemoryAfterKill(pod)
 		if r == pods.Memory && owed.Capacity() > max(noted.Capacity(), pod.Granted[r].Capacity()) {
 			return pod.raisedTo(r, owed), "the pod " + pod.Name + " was OOM-killed with less"
 		}
@@ -169,7 +169,7 @@ func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) b
 	}
 	hasRaise := func(pod *replica) bool {
 		if s.podSizer.isUnderWay(r) {
-			return pod.IsOwnResize() && pod.Size[r].Exceeds(noted)
+			return pod.IsLastResizeByAgent() && pod.Size[r].Exceeds(noted)
 		}
 		return !s.note.IsEdited(r) && pod.IsGranted() && !s.note.Goal().Size[r].Exceeds(pod.Size[r])
 	}

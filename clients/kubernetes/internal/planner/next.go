@@ -11,7 +11,7 @@ import (
 // should have, and then runs the phases that the package comment describes. The first phase that has an action decides.
 func Next(s *Snapshot, now time.Time) Decision {
 	p := newPlanner(loadFacts(s, now))
-	p.note = p.starter.reviewFailure()
+	p.note = p.starter.clearResolvedFailure()
 	p.starter.watchMissingPods()
 	if p.isChanging() {
 		router{p}.chooseTarget()
@@ -23,14 +23,14 @@ func Next(s *Snapshot, now time.Time) Decision {
 	p.podSizer.choosePodSizes()
 	if s.Recommendation == nil && !s.IsLeaving {
 		// The service may be on hold or belong to another agent, so the agent only undoes its own changes.
-		return p.conclude(first(p.booster.endBoosts, p.unblock))
+		return p.conclude(firstOf(p.booster.endBoosts, p.unblock))
 	}
-	return p.conclude(first(p.booster.endBoosts, p.guard.checkVerticalAutoscaler, p.unblock, p.resizer.grow, p.noteKeeper.updateNote, p.revive,
-		p.lender.applyTemporaryCPU, p.resizer.answerRejectedRaise, p.finish))
+	return p.conclude(firstOf(p.booster.endBoosts, p.guard.checkVerticalAutoscaler, p.unblock, p.resizer.grow, p.noteKeeper.updateNote, p.revive,
+		p.lender.applyTemporaryCPU, p.resizer.handleRejectedRaise, p.finish))
 }
 
 // firstOf calls the functions in order until one returns an action, and returns that action. It returns nil if none does.
-func first(deciders ...func() *Action) *Action {
+func firstOf(deciders ...func() *Action) *Action {
 	for _, decide := range deciders {
 		if action := decide(); action != nil {
 			return action
@@ -42,12 +42,12 @@ func first(deciders ...func() *Action) *Action {
 // sizeNextPods updates the size for new pods in the note (the agent's annotation) of a workload that has no replicas.
 func (p *planner) sizeNextPods() *Action {
 	switch {
-	case p.isOpen:
-		return first(p.guard.checkVerticalAutoscaler, p.noteKeeper.noteNextPods, p.explainer.explainRemainder)
+	case p.hasActiveChange:
+		return firstOf(p.guard.checkVerticalAutoscaler, p.noteKeeper.noteNextPods, p.explainer.explainUnapplied)
 	case p.Recommendation == nil && !p.IsLeaving:
 		return p.starter.unblockRefusedPods()
 	default:
-		return first(p.starter.unblockRefusedPods, p.noteKeeper.updateNote)
+		return firstOf(p.starter.unblockRefusedPods, p.noteKeeper.updateNote)
 	}
 }
 
@@ -55,16 +55,16 @@ func (p *planner) sizeNextPods() *Action {
 // than any wrong size, and a stuck resize blocks all other resizes of its pod. It only goes back to sizes that have run before, so it also
 // acts while changes are on hold.
 func (p *planner) unblock() *Action {
-	return first(p.lender.reclaimLentCPU, p.starter.revertField, p.starter.unblockEarlierTemplate, p.starter.unblockPendingPods,
+	return firstOf(p.lender.reclaimLentCPU, p.starter.revertField, p.starter.unblockEarlierTemplate, p.starter.unblockPendingPods,
 		p.starter.unblockRollout, p.starter.unblockRefusedPods, p.withdrawer.withdrawBlockedResizes)
 }
 
 // revive replaces or repairs the pods that are still down after they have got all that a resize in place could give them.
 func (p *planner) revive() *Action {
-	if !p.looksAfterPods() {
+	if !p.maintainsPods() {
 		return nil
 	}
-	return first(p.mover.moveKilledPod, p.mover.makeRoomForRollout, p.repairer.replaceKilledInit, p.repairer.repairCgroup)
+	return firstOf(p.mover.moveKilledPod, p.mover.makeRoomForRollout, p.repairer.replaceKilledInit, p.repairer.repairCgroup)
 }
 
 // finish makes the steps that take something away or restart pods. It comes last, because these steps wait until nothing else happens to
@@ -73,25 +73,25 @@ func (p *planner) finish() *Action {
 	switch {
 	case IsHeld(p.Recommendation):
 		return nil
-	case !p.isOpen:
-		return first(p.mover.moveShortPod, p.resizer.shrinkLaggingPod, p.fieldChanger.followRescue)
-	case p.temporary.isAlone: // Only temporary CPU changes.
-		return first(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder, p.starter.awaitReplicas)
+	case !p.hasActiveChange:
+		return firstOf(p.mover.moveShortPod, p.resizer.shrinkLaggingPod, p.fieldChanger.copyRaiseToField)
+	case p.temporary.isOnlyChange: // Only temporary CPU changes.
+		return firstOf(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainUnapplied, p.starter.awaitReplicas)
 	case p.field != nil: // The change goes through a custom resource.
 		changeField := func() *Action { return p.fieldChanger.changeField(p.field) }
-		return first(p.guard.awaitConstraints, p.mover.moveShortPod, changeField, p.repairer.awaitCgroups, p.scaler.scale,
-			p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
+		return firstOf(p.guard.awaitConstraints, p.mover.moveShortPod, changeField, p.repairer.awaitCgroups, p.scaler.scale,
+			p.lender.awaitTemporaryCPU, p.explainer.explainUnapplied)
 	default:
-		return first(p.guard.awaitConstraints, p.mover.moveShortPod, p.finishInPlace, p.lender.awaitTemporaryCPU, p.explainer.explainRemainder)
+		return firstOf(p.guard.awaitConstraints, p.mover.moveShortPod, p.finishInPlace, p.lender.awaitTemporaryCPU, p.explainer.explainUnapplied)
 	}
 }
 
 // finishInPlace completes a change that does not go through a custom resource.
 func (p *planner) finishInPlace() *Action {
-	if p.resizer.isRescued() {
-		return first(p.resizer.awaitResizes, p.resizer.shrinkFollowers, p.repairer.awaitCgroups, p.templateChanger.updateTemplate)
+	if p.resizer.rescueAwaitsOnlyKubelets() {
+		return firstOf(p.resizer.awaitResizes, p.resizer.shrinkFollowers, p.repairer.awaitCgroups, p.templateChanger.updateTemplate)
 	}
-	return first(p.guard.checkQuiet, p.scaler.addReplicasFirst, p.resizer.awaitResizes, p.resizer.shrink, p.resizer.shrinkFollowers, p.repairer.awaitCgroups,
+	return firstOf(p.guard.checkNoOtherChange, p.scaler.addReplicasFirst, p.resizer.awaitResizes, p.resizer.shrink, p.resizer.shrinkFollowers, p.repairer.awaitCgroups,
 		p.resizer.moveToLargerNodes, p.templateChanger.updateTemplate, p.scaler.scale, p.scaler.awaitPods)
 }
 
@@ -104,7 +104,7 @@ func SmallestSize(s *Snapshot) (smallest *tidemarkv1.Size) {
 	}
 	for _, pod := range p.pods {
 		awaitsCPU := p.temporary.isWanted && !pod.WasResized()
-		isAboutToGrow := awaitsCPU || p.podSizer.awaitsNote(pod)
+		isAboutToGrow := awaitsCPU || p.podSizer.missedNotedSize(pod)
 		if s.Agent.watches() && isAboutToGrow {
 			continue
 		}

@@ -30,8 +30,8 @@ func (g *guard) checkController() *Action {
 }
 
 // checkFieldOwnership refuses if a deployer, such as Helm, has applied the field and has not handed it over to the agent.
-func (g *guard) checkTake(field pods.SpecField) *Action {
-	if err := field.CheckTake(g.Agent.ForceConflicts); err != nil {
+func (g *guard) checkFieldOwnership(field pods.SpecField) *Action {
+	if err := field.CheckMayChange(g.Agent.ForceConflicts); err != nil {
 		return refuse("%v", err)
 	}
 	return nil
@@ -61,13 +61,13 @@ func checkOperatorIdle(w *pods.Workload) *Action {
 
 // undoWindow separates a program that undoes the agent's change from a person's next release. Another change of the same field within this
 // time counts as undoing it.
-const soonestRelease = time.Hour
+const undoWindow = time.Hour
 
 // checkNotUndone refuses if a program, such as Argo CD or an operator, has undone the agent's last change of a field within undoWindow. It
 // would do that again, and each time pods would be replaced, or created and removed.
 func checkNotUndone(w *pods.Workload, field, annotation string) *Action {
 	agentTime, manager, managerTime := w.LastChanges(field, annotation)
-	if managerTime.Sub(agentTime) > soonestRelease {
+	if managerTime.Sub(agentTime) > undoWindow {
 		return nil
 	}
 	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", manager, field, annotation)
@@ -96,7 +96,7 @@ func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.Fie
 			continue
 		}
 		since := entry.Time.Sub(last.Time.Time)
-		if !pods.Manages(entry, "spec") || since < 0 || since > soonestRelease {
+		if !pods.Manages(entry, "spec") || since < 0 || since > undoWindow {
 			continue
 		}
 		// Without a status subresource, the operator shows up here each time it writes the status. So prefer a manager that does not write

@@ -31,12 +31,12 @@ func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
 		// A pod that was created after the note last changed, and that still differs from the note, has its size from elsewhere, such as
 		// from a Job that a person has written. A pod that replaced it would have that size too.
-		hasEarlierSize := pod.IsOwnResize() || pod.CreationTimestamp.Time.Before(s.note.Changed().Add(webhookLag))
-		if hasEarlierSize && s.awaitsNodeWithoutSizing(pod) {
+		hasEarlierSize := pod.IsLastResizeByAgent() || pod.CreationTimestamp.Time.Before(s.note.ChangeTime().Add(webhookLag))
+		if hasEarlierSize && s.isPendingWithSizingOff(pod) {
 			why := fmt.Sprintf("gave the pod %s the %s of new pods, as its sizing is turned off", pod.Name, s.nextSize())
 			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
 		}
-		if hasEarlierSize && s.hasGivenMoreThan(pod, s.nextSize()) && s.placement.isStranded(pod, time.Time{}) {
+		if hasEarlierSize && s.isPendingWithRaiseAbove(pod, s.nextSize()) && s.placement.isStuckPending(pod, time.Time{}) {
 			if s.wouldAskAgainFor(pod) {
 				failed := s.nextSize().GrownTo(pod.Size.AtMost(s.note.Goal().Size))
 				return s.restoreForPendingPod(pod, failed, s.nextSize())
@@ -45,11 +45,11 @@ func (s *starter) unblockPendingPods() *Action {
 			return write(Restored, PollInterval, why, s.shrinkPending(pod, s.nextSize())...)
 		}
 		fallbacks := s.note.Fallbacks()
-		i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return s.hasGivenMoreThan(pod, size) })
+		i := slices.IndexFunc(fallbacks, func(size pods.Size) bool { return s.isPendingWithRaiseAbove(pod, size) })
 		if i < 0 {
-			return s.shrinkForgottenPod(pod)
+			return s.shrinkPodWithLostNote(pod)
 		}
-		if !s.placement.isStranded(pod, pod.OwnResize) { // After each resize, the pod gets the full time to find a node.
+		if !s.placement.isStuckPending(pod, pod.AgentResizeTime) { // After each resize, the pod gets the full time to find a node.
 			return nil
 		}
 		failed := s.note.Size().AtMost(pod.Size)
@@ -84,8 +84,8 @@ func (s *starter) restoreForPendingPod(pod *replica, failed, fallback pods.Size)
 // shrinkPodWithLostNote lowers a Pending pod whose size may come from a note that no longer exists, as after a rollback. Nothing on the pod
 // says which webhook has raised it. So the agent first asks by a dry run whether a new pod would keep the smaller size. That is only weak
 // evidence, so the pod is resized, but never evicted.
-func (s *starter) shrinkForgottenPod(pod *replica) *Action {
-	if pod.Spec.NodeName != "" || !pod.OtherResize.IsZero() || !s.looksAfterPods() {
+func (s *starter) shrinkPodWithLostNote(pod *replica) *Action {
+	if pod.Spec.NodeName != "" || !pod.OtherResizeTime.IsZero() || !s.maintainsPods() {
 		return nil
 	}
 	if s.set.Declared() == nil || s.Workload.IsCustom() || s.Workload.Kind == pods.CronJob {
@@ -101,7 +101,7 @@ func (s *starter) shrinkForgottenPod(pod *replica) *Action {
 		if declared[r].Request == 0 || pod.Size[r].Request <= most.Request {
 			continue
 		}
-		if s.isOff(r) || (pod.FindsNoRoomFor(r) && s.placement.isStranded(pod, time.Time{})) {
+		if s.isOff(r) || (pod.FindsNoRoomFor(r) && s.placement.isStuckPending(pod, time.Time{})) {
 			lowered[r] = pod.Size[r].AtMost(pod.Size[r].Resized(most))
 		}
 	}
@@ -138,16 +138,16 @@ func (s *starter) awaitReplicas() *Action {
 	if s.set.CountMissing() > 0 {
 		return wait(s.pollSince(s.missingSince), "it has %d pods, and should have %d", len(s.pods), s.Workload.Replicas)
 	}
-	if pod := s.findPod(func(pod *replica) bool { return s.hasGivenMoreThan(pod, s.note.Template()) }); pod != nil {
+	if pod := s.findPod(func(pod *replica) bool { return s.isPendingWithRaiseAbove(pod, s.note.Template()) }); pod != nil {
 		return wait(BlockedInterval, "%s", pod.DescribeNoRoom())
 	}
 	return nil
 }
 
 // isPendingWithSizingOff reports whether a pod has no node, and still has the agent's raise of a resource whose sizing is turned off.
-func (s *starter) awaitsNodeWithoutSizing(pod *replica) bool {
+func (s *starter) isPendingWithSizingOff(pod *replica) bool {
 	return pod.Spec.NodeName == "" && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		return s.isOff(r) && pod.Size[r].Request > s.nextSize()[r].Request && s.hasOurAmount(pod, r)
+		return s.isOff(r) && pod.Size[r].Request > s.nextSize()[r].Request && s.hasAmountFromAgent(pod, r)
 	})
 }
 
@@ -156,14 +156,14 @@ func (s *starter) awaitsNodeWithoutSizing(pod *replica) bool {
 func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 	var waiting []*replica
 	for _, pod := range s.pods {
-		hasJustShrunk := pod.FindsNoRoom() && s.since(pod.OwnResize) < maxPending // The scheduler may not have tried again yet.
-		if hasJustShrunk || s.hasGivenMoreThan(pod, s.note.Template()) {
+		hasJustShrunk := pod.FindsNoRoom() && s.since(pod.AgentResizeTime) < maxPending // The scheduler may not have tried again yet.
+		if hasJustShrunk || s.isPendingWithRaiseAbove(pod, s.note.Template()) {
 			waiting = append(waiting, pod)
 		}
 	}
 	chosen := map[string]bool{}
 	// One of them replaces the pod that the agent has evicted, and room is kept for it already.
-	if leaving := s.note.Leaving(); leaving != nil && len(waiting) > 0 {
+	if leaving := s.note.UnfinishedEviction(); leaving != nil && len(waiting) > 0 {
 		waiting, chosen[leaving.From] = waiting[1:], true
 	}
 	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
@@ -182,10 +182,10 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 
 // isPendingWithRaiseAbove reports whether a pod finds no node, and requests more than size because of the agent. If the pod replaces one
 // that the agent has evicted, even the template's amount counts as the agent's doing, since the evicted pod ran with less.
-func (fs *facts) hasGivenMoreThan(pod *replica, size pods.Size) bool {
-	isSuccessor := fs.note.Leaving() != nil && fs.note.Moves().MayHaveLedTo(pod.Replica, fs.note.Moves().Last())
+func (fs *facts) isPendingWithRaiseAbove(pod *replica, size pods.Size) bool {
+	isSuccessor := fs.note.UnfinishedEviction() != nil && fs.note.Moves().MayHaveLedTo(pod.Replica, fs.note.Moves().Last())
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
-		isFromAgent := fs.hasOurAmount(pod, r) || (isSuccessor && !fs.note.IsEdited(r))
+		isFromAgent := fs.hasAmountFromAgent(pod, r) || (isSuccessor && !fs.note.IsEdited(r))
 		return pod.FindsNoRoomFor(r) && pod.Size[r].Request > size[r].Request && isFromAgent
 	})
 }
@@ -205,7 +205,7 @@ func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
 	resize := pod.resize(size)
 	isRefused := isRefusedResize(s.Rejections[resize.ID()]) || s.checkWritesAdmitted(write(Restored, 0, "", resize)) != nil
 	if size == pod.Size || slices.ContainsFunc(pods.Resources, keepsMore) || isRefused {
-		writes, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node always passes the eviction check.
+		writes, _ := s.evictionChecker.evict(eviction{pod: pod}) // A pod without a node always passes the eviction check.
 		return writes
 	}
 	return []Write{resize}

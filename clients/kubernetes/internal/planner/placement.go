@@ -32,24 +32,24 @@ func (p *placement) mayRunElsewhere() bool {
 		return false
 	}
 	isRefusedInPlace := p.note.ResizeFailure() != nil || p.findPod((*replica).IsRefusedForGood) != nil
-	if isRefusedInPlace && p.findPod(p.isShort) == nil {
+	if isRefusedInPlace && p.findPod(p.isShortOfMemory) == nil {
 		return false // Another node may refuse the size for the same reason.
 	}
-	if p.mayTakeSiblingsRoom() && p.findPod(p.staysShort) == nil {
+	if p.mayTakeSiblingsRoom() && p.findPod(p.staysShortOfMemory) == nil {
 		return false // That risk is worth taking only for a replica that cannot get enough memory on its node.
 	}
 	byName := slices.SortedFunc(slices.Values(p.pods), func(a, b *replica) int { return strings.Compare(a.Name, b.Name) })
 	isBound := false
 	for _, pod := range byName[:min(len(byName), maxVolumeSamples)] {
-		isBound = p.whyBound(pod) != "" || isBound // Do not stop at the first, so that the agent reads all volumes in one go.
+		isBound = p.whyCannotLeaveNode(pod) != "" || isBound // Do not stop at the first, so that the agent reads all volumes in one go.
 	}
 	return !isBound
 }
 
 // staysShortOfMemory reports whether a pod was recently OOM-killed and its node cannot help: its resize is deferred, or it was killed again
 // after the last raise that fits.
-func (p *placement) staysShort(pod *replica) bool {
-	if !p.isShort(pod) {
+func (p *placement) staysShortOfMemory(pod *replica) bool {
+	if !p.isShortOfMemory(pod) {
 		return false
 	}
 	if pod.IsDeferred() {
@@ -75,7 +75,7 @@ func (p *placement) mayTakeSiblingsRoom() bool {
 // checkLargestNode refuses unless a node is large enough for a pod with a size, or an autoscaler can add such a node. The nodes in leftOut
 // do not count, such as those that the pods have to leave.
 func (p *placement) checkLargestNode(size pods.Size, leftOut map[string]bool) *Action {
-	pod := p.model()
+	pod := p.sampleNewPod()
 	needs := pod.TotalSize(size)
 	if p.requireConstraints().Nodes == nil || !p.Agent.LargestNode.IsBelow(needs) {
 		return nil
@@ -91,7 +91,7 @@ func (p *placement) checkLargestNode(size pods.Size, leftOut map[string]bool) *A
 	if name != "" {
 		description = fmt.Sprintf("no suitable node has that much: the largest, %s, has %s", name, largest.InWholeMebibytes())
 	}
-	return constrain("largest node", "a pod would need %s, but %s; if an autoscaler adds larger nodes, pass --largest-node", needs, description)
+	return refuseForConstraint("largest node", "a pod would need %s, but %s; if an autoscaler adds larger nodes, pass --largest-node", needs, description)
 }
 
 // canAddNode reports whether the agent knows of an autoscaler that may add a node for a pod with a size: --largest-node is large enough, or
@@ -181,7 +181,7 @@ func (p *placement) wouldPreempt(example *replica, count int64, smaller, size po
 	}
 	// The agent cannot compute what is free. It only knows from the note whether a pod's node had no room for the size.
 	if !p.requireConstraints().SeesAllPods {
-		return p.note.IsAhead() && size.Has(p.note.Size())
+		return p.note.IsAheadOfPods() && size.HasRequestsOf(p.note.Size())
 	}
 	placer, next := p.requirePlacer(example), p.successor(example)
 	// A volume that could not be read may tie the pod to any zone.
@@ -194,7 +194,7 @@ func (p *placement) wouldPreempt(example *replica, count int64, smaller, size po
 
 // isStuckPending reports whether a pod has waited too long for a node with enough room, and no autoscaler is adding one. The wait counts
 // from when the pod became unschedulable, or from the given time if that is later.
-func (p *placement) isStranded(pod *replica, from time.Time) bool {
+func (p *placement) isStuckPending(pod *replica, from time.Time) bool {
 	if !pod.FindsNoRoom() {
 		return false
 	}
@@ -276,8 +276,8 @@ func isInZoneOf(volume Volume, node *corev1.Node) bool {
 }
 
 // whyCannotLeaveNode says why the successor of a pod could not or must not run on another node. It returns "" if it may.
-func (p *placement) whyBound(pod *replica) string {
-	if why := p.whyPinned(pod); why != "" {
+func (p *placement) whyCannotLeaveNode(pod *replica) string {
+	if why := p.whyTiedToNode(pod); why != "" {
 		return why
 	}
 	if name := pod.FindNodeData(); name != "" {
@@ -311,7 +311,7 @@ func (p *placement) countUsers(claim string) (count int) {
 }
 
 // whyTiedToNode says why the scheduler can put the successor of a pod only on the same node. It returns "" if another node is possible.
-func (p *placement) whyPinned(pod *replica) string {
+func (p *placement) whyTiedToNode(pod *replica) string {
 	node := p.ledger().NodeOf(pod.Replica)
 	switch {
 	case p.Workload.Kind == pods.DaemonSet:

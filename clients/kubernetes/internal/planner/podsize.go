@@ -30,10 +30,10 @@ func (s *podSizer) podSize(pod *replica) pods.Size {
 			want[r] = pod.Size[r]
 		}
 	}
-	if s.looksAfterPods() && !IsHeld(s.Recommendation) {
+	if s.maintainsPods() && !IsHeld(s.Recommendation) {
 		want[pods.Memory] = s.withFullRequest(pod, want[pods.Memory])
 	}
-	if least := s.owedMemory(pod); least.Capacity() > want[pods.Memory].Capacity() {
+	if least := s.minMemoryAfterKill(pod); least.Capacity() > want[pods.Memory].Capacity() {
 		want[pods.Memory] = pod.raisedTo(pods.Memory, least)
 	}
 	return want
@@ -41,21 +41,21 @@ func (s *podSizer) podSize(pod *replica) pods.Size {
 
 // minMemoryAfterKill returns the least memory for a pod that was OOM-killed at its present limit. That is the memory which the service as a
 // whole has run with, so the raise needs no new recommendation, and a hold does not stop it. The result is empty for any other pod.
-func (s *podSizer) owedMemory(pod *replica) pods.Amount {
+func (s *podSizer) minMemoryAfterKill(pod *replica) pods.Amount {
 	killed := pod.KillTime()
 	switch {
-	case !s.looksAfterPods():
+	case !s.maintainsPods():
 		return pods.Amount{}
 	case !s.isKilledAtItsLimit(pod) && s.findKilledFollower(pod) == nil:
 		return pods.Amount{}
-	case pod.OtherResize.After(killed): // A person has resized the pod since the kill.
+	case pod.OtherResizeTime.After(killed): // A person has resized the pod since the kill.
 		return pods.Amount{}
 	case s.lowers(pods.Memory) && !killed.After(s.Recommendation.GetEvaluateTime().AsTime()):
 		// The server knew of the kill when it recommended less memory.
 		return pods.Amount{}
 	case s.isSized(pods.Memory):
 		return s.confirmedCurrent(pods.Memory)
-	case s.hasOurAmount(pod, pods.Memory):
+	case s.hasAmountFromAgent(pod, pods.Memory):
 		// The policy allows no raise any more, but the pod was killed with an amount from the agent. It gets the template's back.
 		return s.confirmedTemplate(pod, pods.Memory)
 	default:
@@ -64,12 +64,12 @@ func (s *podSizer) owedMemory(pod *replica) pods.Amount {
 }
 
 // hasAmountFromAgent reports whether a pod's amount of a resource comes from the agent, by a resize in place or from the note.
-func (fs *facts) hasOurAmount(pod *replica, r pods.Resource) bool {
+func (fs *facts) hasAmountFromAgent(pod *replica, r pods.Resource) bool {
 	// The webhook may give a new pod only a part of the noted raise, because of WithinRelease or an admission policy. So an amount between
 	// the template's and the note's counts too. That does not hold for a CronJob, because a person can start a Job with any size.
 	mayHavePart := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.Workload.Kind != pods.CronJob
 	hasPartOfRaise := mayHavePart && fs.note.HasGivenMoreThan(r, pod.Size[r])
-	return pod.HasOwnAmount(r) || fs.note.HasGiven(r, pod.Size[r]) || hasPartOfRaise
+	return pod.IsAmountFromAgent(r) || fs.note.HasGiven(r, pod.Size[r]) || hasPartOfRaise
 }
 
 // goalOf returns the size of a pod once it has reached the goal. A pod that has more than the goal keeps it, unless a scale-down is under
@@ -91,7 +91,7 @@ func (s *podSizer) goalOf(pod *replica) pods.Size {
 
 // isUnderWay reports whether the goal of a resource is the change that the server asks for.
 func (s *podSizer) isUnderWay(r pods.Resource) bool {
-	isAsked := s.raises(r) || s.lowers(r) || (s.isOpen && !s.IsReported)
+	isAsked := s.raises(r) || s.lowers(r) || (s.hasActiveChange && !s.IsReported)
 	return isAsked && s.field == nil && s.target[r].Request > 0 && s.note.Goal().Size[r] == s.target[r]
 }
 
@@ -103,19 +103,19 @@ func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
 		return false
 	case s.isUnderWay(r): // The server asks for the change, but may not have known of a person's resize of this pod.
 		return !s.wasResizedSinceEvaluation(pod) || s.hasEvaluatedSize(pod)
-	case !s.looksAfterPods(), s.IsJustTurnedOff && !s.isOff(r):
+	case !s.maintainsPods(), s.IsJustTurnedOff && !s.isOff(r):
 		return false
 	case !s.isOff(r) && (n.IsRollingOut() || n.IsEdited(r)): // The template has changed, and the controller will replace the pod.
 		return false
-	case !pod.OtherResize.IsZero(): // A person has chosen its size.
+	case !pod.OtherResizeTime.IsZero(): // A person has chosen its size.
 		return false
 	case amount.Request == 0: // No resize may add the first request.
 		return false
 	case n.Goal().Size[r] == n.Template()[r]: // The goal is the template's amount, so only the agent's own change is undone.
-		return s.hasOurAmount(pod, r)
+		return s.hasAmountFromAgent(pod, r)
 	case s.set.Declared() == nil:
 		// The container is injected. An amount that is neither the noted template's nor the agent's may be a new setting of the injector.
-		return amount.Request == n.Template()[r].Request || s.hasOurAmount(pod, r)
+		return amount.Request == n.Template()[r].Request || s.hasAmountFromAgent(pod, r)
 	default:
 		return true
 	}
@@ -124,7 +124,7 @@ func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
 // wasResizedSinceEvaluation reports whether somebody else than the agent has resized a pod since the recommendation was computed.
 func (fs *facts) wasResizedSinceEvaluation(pod *replica) bool {
 	evaluated := fs.Recommendation.GetEvaluateTime()
-	return evaluated != nil && pod.OtherResize.After(evaluated.AsTime().Add(-time.Second))
+	return evaluated != nil && pod.OtherResizeTime.After(evaluated.AsTime().Add(-time.Second))
 }
 
 // hasMissedScaleDown reports whether a pod has more than the goal only because it was created with an earlier size, and so was left out of
@@ -142,7 +142,7 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	case goal.Size[r].Request != s.current[r].Request && !isStillRecommended:
 		// The server confirms the goal neither as the current size nor as the recommended one.
 		return false
-	case r == pods.Memory && (s.isShort(pod) || goal.NeedsRestart):
+	case r == pods.Memory && (s.isShortOfMemory(pod) || goal.NeedsRestart):
 		return false
 	case r == pods.Memory && HasReason(s.Recommendation, reason.RolledBack) && s.note.HasGiven(r, pod.Size[r]):
 		return true // The pod was created with a raise for a release that was rolled back. That raise never became the size of the service.
@@ -151,7 +151,7 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	case goal.Size[r].Request != s.note.Size()[r].Request:
 		// The note still has the larger size, because it is lowered only after all pods are. If this pod waited for the note, neither would
 		// ever be lowered.
-		return request == s.note.Size()[r].Request && coversGoal && s.isTakenForDone(r)
+		return request == s.note.Size()[r].Request && coversGoal && s.serverSeesGoalReached(r)
 	case request == previous[r].Request && !pod.WasResized(): // The pod was created just before the last of the other pods was lowered.
 		return true
 	default:
@@ -161,7 +161,7 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 
 // serverSeesGoalReached reports whether the server regards a scale-down as finished, because a source has shown it a ready pod with the
 // goal. The server then sends no further target for the remaining pods.
-func (s *podSizer) isTakenForDone(r pods.Resource) bool {
+func (s *podSizer) serverSeesGoalReached(r pods.Resource) bool {
 	goal := s.note.Goal().Size[r].Request
 	if !s.IsReported || !s.mayLower(r) || goal != s.current[r].Request {
 		return false
@@ -177,16 +177,16 @@ func (s *podSizer) mayCatchUp(pod *replica, r pods.Resource) bool {
 	if !pod.IsRunning() || !pods.RestartsFor(pod.Container, r) {
 		return true
 	}
-	return s.since(s.note.Changed()) >= rescueDelay && s.guard.checkRestart("") == nil
+	return s.since(s.note.ChangeTime()) >= rescueDelay && s.guard.checkRestart("") == nil
 }
 
 // withFullRequest raises the wanted memory request to the limit. It applies after the agent has raised only the limit of a pod whose
 // request and limit were equal, because there was no room for the request.
 func (s *podSizer) withFullRequest(pod *replica, want pods.Amount) pods.Amount {
-	if !s.note.HasLimitAlone() || !s.isSized(pods.Memory) || pods.RestartsFor(pod.Container, pods.Memory) {
+	if !s.note.HasLimitAboveRequest() || !s.isSized(pods.Memory) || pods.RestartsFor(pod.Container, pods.Memory) {
 		return want
 	}
-	if pod.OtherResize.After(pod.OwnResize) {
+	if pod.OtherResizeTime.After(pod.AgentResizeTime) {
 		return want // A person has chosen that limit.
 	}
 	if _, isStale := s.staleCgroup(pod); isStale || !pod.IsRunning() || pod.IsResizing() {
@@ -211,7 +211,7 @@ func (s *podSizer) choosePodSizes() {
 			s.found.addObstacle(pod.constraint.Reason)
 			s.revisitAfter(s.retryDelay(pod))
 		}
-		pod.constraint = cmp.Or(pod.constraint, deferral(pod))
+		pod.constraint = cmp.Or(pod.constraint, deferralConstraint(pod))
 	}
 }
 
@@ -219,7 +219,7 @@ func (s *podSizer) choosePodSizes() {
 // room has become free.
 func (s *podSizer) retryDelay(pod *replica) time.Duration {
 	switch {
-	case !pod.constraint.lacksRoom && !s.isShort(pod):
+	case !pod.constraint.lacksRoom && !s.isShortOfMemory(pod):
 		return RefusedInterval
 	case s.isDown(pod):
 		return DownInterval
@@ -229,7 +229,7 @@ func (s *podSizer) retryDelay(pod *replica) time.Duration {
 }
 
 // missedNotedSize reports whether a pod was created without the size in the note, and nobody has resized it since.
-func (s *podSizer) awaitsNote(pod *replica) bool {
+func (s *podSizer) missedNotedSize(pod *replica) bool {
 	if !s.note.IsStored() || pod.WasResized() {
 		return false
 	}
@@ -246,22 +246,22 @@ func (s *podSizer) awaitsNote(pod *replica) bool {
 // hasEvaluatedSize reports whether the recommendation was computed for a pod like this one. In general, each request of the pod has to be
 // the recommendation's current one, or already its target.
 func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
-	if s.awaitsNote(pod) && s.note.Size().Has(s.current) {
+	if s.missedNotedSize(pod) && s.note.Size().HasRequestsOf(s.current) {
 		return true
 	}
-	if pod.Size.Has(s.current) {
+	if pod.Size.HasRequestsOf(s.current) {
 		hasLimits := pod.Size[pods.CPU].Limit == s.current[pods.CPU].Limit && pod.Size[pods.Memory].Limit == s.current[pods.Memory].Limit
 		if s.Recommendation.GetCurrentLimits() == nil {
 			return true
 		}
-		return hasLimits || pod.IsOwnResize()
+		return hasLimits || pod.IsLastResizeByAgent()
 	}
 	matches := func(r pods.Resource) bool {
 		request := pod.Size[r].Request
 		if request == s.current[r].Request || request == s.target[r].Request {
 			return true
 		}
-		return request < s.current[r].Request && pod.IsOwnResize() // It is on the way to an earlier target.
+		return request < s.current[r].Request && pod.IsLastResizeByAgent() // It is on the way to an earlier target.
 	}
 	if !matches(pods.Memory) {
 		return false
@@ -271,7 +271,7 @@ func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
 	}
 	// CPU that follows the load changes so often that any amount from the agent is accepted.
 	hasNotedCPU := s.note.IsStored() && s.note.Size()[pods.CPU].Request == pod.Size[pods.CPU].Request
-	hasOwnCPU := pod.IsOwnResize() || hasNotedCPU
+	hasOwnCPU := pod.IsLastResizeByAgent() || hasNotedCPU
 	return s.followsLoad() && hasOwnCPU
 }
 
@@ -320,7 +320,7 @@ func (s *podSizer) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 		pod.SetLastingCPU(want)
 	case want != pod.Size[pods.CPU]:
 		// Any resize of CPU would end the pod's boost, so the change waits.
-		s.found.addRemainder(s.awaitStart(pod))
+		s.found.addUnapplied(s.awaitStart(pod))
 		return pod.Size[pods.CPU]
 	}
 	return want
@@ -329,7 +329,7 @@ func (s *podSizer) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 // awaitStart returns why a pod's CPU is not changed yet: the pod has to start first, or its node will not take back its startup boost.
 func (s *podSizer) awaitStart(pod *replica) *Action {
 	if pod.IsBoostKept {
-		return constrain("kubelet", "the node of the pod %s does not resize its CPU, so it keeps its startup boost until it is replaced", pod.Name)
+		return refuseForConstraint("kubelet", "the node of the pod %s does not resize its CPU, so it keeps its startup boost until it is replaced", pod.Name)
 	}
 	return wait(s.pollSince(s.Recommendation.GetEvaluateTime().AsTime()), "the pod %s gets its CPU once it has started", pod.Name)
 }

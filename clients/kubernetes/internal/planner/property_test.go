@@ -20,7 +20,7 @@ import (
 // risksSiblingsRoom reports the known limit of docs/reference/agent.md: a replica that its node could not rescue has had the full
 // size noted, and its siblings cannot give memory back in place. If two of them are then replaced at once, one may take the room of both.
 func (w *workload) risksSiblingsRoom() bool {
-	return !w.givesBackInPlace() && w.note().IsAhead()
+	return !w.givesBackInPlace() && w.note().IsAheadOfPods()
 }
 
 // withSize returns a copy of a pod whose main container asks for other resources.

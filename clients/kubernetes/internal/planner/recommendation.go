@@ -21,7 +21,7 @@ const (
 	// rescueDelay is how long the agent restarts no healthy pod for a rescue. That gives the pod that was killed time to recover.
 	rescueDelay = 10 * time.Minute
 	// recentKillWindow is how long after an OOM kill a pod counts as short of memory, and gets memory before the other replicas.
-	shortTime = time.Hour
+	recentKillWindow = time.Hour
 )
 
 const (
@@ -85,7 +85,7 @@ func (fs *facts) followsLoad() bool {
 // worth a restart. If the agent refuses it, the server recommends a request that lasts for weeks instead.
 func (fs *facts) followsUsage() bool {
 	cause := model.Adjustment(fs.Recommendation, size.Memory).GetCause()
-	return fs.Recommendation.GetHasInPlaceAgent() && cause != "" && !reason.IsPlanned(cause) && !fs.isRescue()
+	return fs.Recommendation.GetHasInPlaceAgent() && cause != "" && !reason.IsOverride(cause) && !fs.isRescue()
 }
 
 // forTemplate adapts a size for the pod template. A template stays when the agent is gone, so its memory request has to cover the usage of
@@ -146,26 +146,26 @@ func (fs *facts) recommended() pods.Size {
 // isRecovering reports whether an ordinary change comes right after the raise for an OOM kill. Both the kill and the last change of the
 // noted size have to be recent. If the kill were enough, a workload that keeps being killed could never get a larger size by a restart.
 func (fs *facts) isRecovering() bool {
-	if fs.isRescue() || !fs.note.IsStored() || fs.since(fs.note.Changed()) >= rescueDelay {
+	if fs.isRescue() || !fs.note.IsStored() || fs.since(fs.note.ChangeTime()) >= rescueDelay {
 		return false
 	}
 	return fs.findPod(func(pod *replica) bool { return fs.since(pod.KillTime()) < rescueDelay }) != nil
 }
 
-func (fs *facts) isShort(pod *replica) bool { return isShort(pod.Replica, fs.now) }
+func (fs *facts) isShortOfMemory(pod *replica) bool { return isShortOfMemory(pod.Replica, fs.now) }
 
 // isShortOfMemory reports whether a pod is down after an OOM kill, or has had one recently.
-func isShort(pod *pods.Replica, now time.Time) bool {
+func isShortOfMemory(pod *pods.Replica, now time.Time) bool {
 	if pod.KillTime().IsZero() {
 		return false
 	}
-	return pod.IsDown() || now.Sub(pod.KillTime()) < shortTime
+	return pod.IsDown() || now.Sub(pod.KillTime()) < recentKillWindow
 }
 
 // needsNewPod reports whether a replica is short of memory, and its kubelet or the API server refuses to resize it in place. A new pod may
 // still start with more memory.
 func (fs *facts) needsNewPod(pod *replica) bool {
-	if !fs.isShort(pod) {
+	if !fs.isShortOfMemory(pod) {
 		return false
 	}
 	if pod.rejection != nil || pod.IsRefusedForGood() {
@@ -186,16 +186,16 @@ func (fs *facts) wasKilledAt(memory pods.Amount) bool {
 // isKilledAtItsLimit reports whether a pod is short of memory, and is either down or was killed again after the agent's last resize. A kill
 // at an earlier, lower limit says nothing about the present one.
 func (fs *facts) isKilledAtItsLimit(pod *replica) bool {
-	return fs.isShort(pod) && (pod.IsDown() || pod.WasKilledSinceResize())
+	return fs.isShortOfMemory(pod) && (pod.IsDown() || pod.WasKilledSinceResize())
 }
 
 // isDown reports whether a pod is out of service for lack of memory.
-func (fs *facts) isDown(pod *replica) bool { return fs.isShort(pod) && !pod.IsReady() }
+func (fs *facts) isDown(pod *replica) bool { return fs.isShortOfMemory(pod) && !pod.IsReady() }
 
 // isUrgentFor reports whether a lasting raise is urgent for this pod. It is not if the raise only answers the OOM kill of another replica.
 func (fs *facts) isUrgentFor(pod *replica) bool {
-	if fs.isShort(pod) || model.IsUrgent(fs.Recommendation, size.CPU) {
+	if fs.isShortOfMemory(pod) || model.IsUrgent(fs.Recommendation, size.CPU) {
 		return true
 	}
-	return fs.isRescue() && fs.findPod(fs.isShort) == nil
+	return fs.isRescue() && fs.findPod(fs.isShortOfMemory) == nil
 }

@@ -17,24 +17,24 @@ import (
 
 // checkEarlierRelease refuses to give a pod of an earlier release memory that only a later release needs. Those raises could fill a quota
 // or a node, and the next release, which has the fix, would then find no room.
-func (fs *facts) checkRelease(pod *replica, r pods.Resource, amount pods.Amount) *Action {
+func (fs *facts) checkEarlierRelease(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	earlier := fs.Recommendation.GetEarlierReleases()
 	if r != pods.Memory || fs.isOff(r) || !kube.IsOfRelease(pod.Pod, earlier.GetNames()) {
 		return nil
 	}
 	most := earlier.GetMemoryBytes()
-	if fs.isShort(pod) && pod.WasKilledSinceResize() {
+	if fs.isShortOfMemory(pod) && pod.WasKilledSinceResize() {
 		// This pod was killed too, and the server may not know yet which release that kill belongs to.
 		most = max(most, 2*pod.Granted[r].Capacity())
 	}
 	allowed := withCapacity(pod.Size[r], most)
-	if fs.note.HasLimitAlone() {
+	if fs.note.HasLimitAboveRequest() {
 		allowed.Request = allowed.Limit
 	}
 	if !amount.Exceeds(allowed) {
 		return nil
 	}
-	return constrain("earlier release", "only a later release has needed that much, and not %s", kube.ReleaseOf(pod.Pod))
+	return refuseForConstraint("earlier release", "only a later release has needed that much, and not %s", kube.ReleaseOf(pod.Pod))
 }
 
 // WithinRelease is checkEarlierRelease for a new pod, whose template has the size declared, and which the webhook is about to give the size
@@ -58,7 +58,7 @@ func withCapacity(amount pods.Amount, capacity int64) pods.Amount {
 
 // successorUsesEarlierTemplate reports whether the pod that replaces this one would be created from an earlier template, whose memory
 // differs from the present template's. That happens with ReplicaSets, and below the partition of a StatefulSet.
-func (fs *facts) returnsFromEarlierTemplate(pod *replica) bool {
+func (fs *facts) successorUsesEarlierTemplate(pod *replica) bool {
 	w, memory := fs.Workload, pod.Size[pods.Memory]
 	keepsRevisions := w.HasReplicaSets() || w.Partition > 0
 	return keepsRevisions && fs.note.IsEdited(pods.Memory) && memory.MovedTo(fs.note.Template()[pods.Memory]) != memory
@@ -66,15 +66,15 @@ func (fs *facts) returnsFromEarlierTemplate(pod *replica) bool {
 
 // successorWouldLoseRescue reports whether a pod was recently OOM-killed, and its successor would start without the raise. The successor
 // comes from an earlier template, but the note has been reset to the memory of the edited one.
-func (fs *facts) isShortOfEarlierTemplate(pod *replica) bool {
-	return fs.isShort(pod) && fs.returnsFromEarlierTemplate(pod)
+func (fs *facts) successorWouldLoseRescue(pod *replica) bool {
+	return fs.isShortOfMemory(pod) && fs.successorUsesEarlierTemplate(pod)
 }
 
 // nextSizeOf returns the size with which the successor of a pod would start. A successor from an earlier template gets the goal's memory,
 // and not that of the edited template.
 func (fs *facts) nextSizeOf(pod *replica) pods.Size {
 	size := fs.nextSize()
-	if !fs.returnsFromEarlierTemplate(pod) {
+	if !fs.successorUsesEarlierTemplate(pod) {
 		return fs.withRaisesOfRelease(pod, WithinRelease(fs.Recommendation, pod.Pod, fs.note.Template(), size))
 	}
 	if fs.note.IsEdited(pods.CPU) {
@@ -103,8 +103,8 @@ func (s *starter) unblockEarlierTemplate() *Action {
 	}
 	writes := []Write{s.setNote(s.note.RecordLeastMemory(pods.Amount{}))}
 	for _, pod := range s.pods {
-		if pod.Size[pods.Memory].Request == least.Request && pod.FindsNoRoomFor(pods.Memory) && s.placement.isStranded(pod, time.Time{}) {
-			eviction, _ := s.gate.evict(eviction{pod: pod}) // A pod without a node always passes the eviction check.
+		if pod.Size[pods.Memory].Request == least.Request && pod.FindsNoRoomFor(pods.Memory) && s.placement.isStuckPending(pod, time.Time{}) {
+			eviction, _ := s.evictionChecker.evict(eviction{pod: pod}) // A pod without a node always passes the eviction check.
 			writes = append(writes, eviction...)
 		}
 	}
@@ -119,7 +119,7 @@ func (s *starter) unblockEarlierTemplate() *Action {
 // room for a new pod.
 func (fs *facts) hasGivenRaiseBack(pod *replica) bool {
 	isAtTemplate := pod.Size[pods.Memory] == fs.note.Template()[pods.Memory]
-	return isAtTemplate && pod.HasOwnAmount(pods.Memory) && fs.since(pod.OwnResize) < maxFallbacks
+	return isAtTemplate && pod.IsAmountFromAgent(pods.Memory) && fs.since(pod.AgentResizeTime) < maxFallbackTime
 }
 
 // unblockRollout frees a quota that the agent's raises have filled, so that a rollback or a fix can start its first pod. A Deployment
@@ -130,9 +130,9 @@ func (s *starter) unblockRollout() *Action {
 	}
 	template := s.note.Template()[pods.Memory]
 	isDownWithRaise := func(pod *replica) bool {
-		hasRaise := s.hasOurAmount(pod, pods.Memory) && pod.Size[pods.Memory].Exceeds(template)
-		mayBeEnough := pod.IsOwnResize() && !pod.HasTriedResize()
-		return hasRaise && !mayBeEnough && !pod.IsReady() && s.isShort(pod)
+		hasRaise := s.hasAmountFromAgent(pod, pods.Memory) && pod.Size[pods.Memory].Exceeds(template)
+		mayBeEnough := pod.IsLastResizeByAgent() && !pod.HasTriedResize()
+		return hasRaise && !mayBeEnough && !pod.IsReady() && s.isShortOfMemory(pod)
 	}
 	var raised []*pods.Replica
 	for _, pod := range s.pods {

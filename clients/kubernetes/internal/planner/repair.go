@@ -23,8 +23,8 @@ const nudgeRoom = kube.MaxNudges * kube.NudgeBytes
 type repairer struct {
 	*facts
 
-	gate      *gate
-	explainer *explainer
+	evictionChecker *evictionChecker
+	explainer       *explainer
 }
 
 // needsRepair reports whether a pod's memory limit may not be in force, and a repair can help. That is so if the container is down after an
@@ -49,7 +49,7 @@ func (r *repairer) repair(pod *replica) *Action {
 	if !r.needsRepair(pod) {
 		return nil
 	}
-	isUnderWay := pod.IsResizing() && pod.Obstacle() == nil
+	isUnderWay := pod.IsResizing() && pod.ResizeObstacle() == nil
 	if cgroup.Version != pod.ResourceVersion || isUnderWay {
 		return nil // The state of the cgroup is out of date or about to change. Wait for the next update of the pod.
 	}
@@ -122,14 +122,14 @@ func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action 
 // why not.
 func (r *repairer) replace(pod *replica) (writes []Write, whyNot string) {
 	switch {
-	case pod.Obstacle() != nil && pod.Obstacle().Reason == corev1.PodReasonDeferred:
+	case pod.ResizeObstacle() != nil && pod.ResizeObstacle().Reason == corev1.PodReasonDeferred:
 		return nil, "its resize only waits for room on its node"
 	case r.Main == "" || kube.StatusOf(pod.Pod, r.Main).State.Running != nil:
 		return nil, "its main container is not down"
 	case r.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity() && !IsHeld(r.Recommendation):
 		return nil, "a new pod would not get its size"
 	default:
-		return r.gate.evict(eviction{pod: pod})
+		return r.evictionChecker.evict(eviction{pod: pod})
 	}
 }
 
@@ -163,7 +163,7 @@ func (r *repairer) replaceKilledInit() *Action {
 		if init == nil || pods.SizeOf(init.Resources)[pods.Memory].Limit >= r.nextSize()[pods.Memory].Limit {
 			return nil
 		}
-		writes, whyNot := r.gate.evict(eviction{pod: pod})
+		writes, whyNot := r.evictionChecker.evict(eviction{pod: pod})
 		if whyNot != "" {
 			r.found.addObstacle("it is not replaced: " + whyNot)
 			r.revisitAfter(DownInterval)
@@ -176,7 +176,7 @@ func (r *repairer) replaceKilledInit() *Action {
 // staleCgroup reports whether the agent has raised the container's memory limit in a pod, and that is not known to be in force.
 func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	cgroup, ok := fs.Cgroups[pod.UID]
-	if !ok || !pod.IsOwnResize() {
+	if !ok || !pod.IsLastResizeByAgent() {
 		return cgroup, false
 	}
 	// During a change, fs.Recommendation may be the older recommendation that began the change.
@@ -208,7 +208,7 @@ func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) 
 
 // mayNeedRepair reports whether a resize may find the container down, and not reach the pod's cgroup.
 func (ft *fitter) mayNeedRepair(pod *replica) bool {
-	if !ft.looksAfterPods() || !ft.isShort(pod) || pods.HasCgroupFix(ft.ledger().NodeOf(pod.Replica)) {
+	if !ft.maintainsPods() || !ft.isShortOfMemory(pod) || pods.HasCgroupFix(ft.ledger().NodeOf(pod.Replica)) {
 		return false
 	}
 	_, isStale := ft.staleCgroup(pod)

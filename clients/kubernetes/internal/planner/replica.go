@@ -52,13 +52,13 @@ func (r *replica) raisedTo(resource pods.Resource, least pods.Amount) pods.Amoun
 }
 
 // deferralConstraint returns the constraint "the node has no room" if the kubelet has deferred a pod's resize, and otherwise nil.
-func deferral(pod *replica) *Action {
+func deferralConstraint(pod *replica) *Action {
 	if !pod.IsDeferred() {
 		return nil
 	}
 	for _, r := range pods.Resources {
 		if pod.Size[r].Request > pod.Granted[r].Request {
-			return cutTo(lackRoom(pod, "%s", pod.describeDeferral()), r, pod.Granted[r], pod.Wanted[r])
+			return refuseWithCut(refuseForFullNode(pod, "%s", pod.describeDeferral()), r, pod.Granted[r], pod.Wanted[r])
 		}
 	}
 	return nil

@@ -33,7 +33,7 @@ type resizer struct {
 // grow resizes the next pod that can get a part of its change at once, which is usually its raises.
 func (rs *resizer) grow() *Action {
 	for _, pod := range rs.pods {
-		size := rs.sizeAtOnce(pod)
+		size := rs.immediateSize(pod)
 		if size == pod.Size {
 			continue
 		}
@@ -70,7 +70,7 @@ func (rs *resizer) growMemoryAlone(pod *replica, want pods.Amount) *Action {
 		}
 		want = pods.Amount{Request: halve(current.Request, want.Request), Limit: halve(current.Limit, want.Limit)}
 		isWorthIt := current.Limit > 0 && isUsefulRaise(current.Limit, want.Limit)
-		if !isWorthIt || !rs.isShort(pod) || !isRefusedResize(err) {
+		if !isWorthIt || !rs.isShortOfMemory(pod) || !isRefusedResize(err) {
 			break
 		}
 	}
@@ -82,26 +82,26 @@ func isUsefulRaise(from, to int64) bool { return to-from >= from/32 }
 
 // handleRejectedRaise reacts to a raise that the API server has rejected in grow. If only a new pod can have the raise, it has the pods
 // replaced through their template. Otherwise it reports the rejection.
-func (rs *resizer) answerRejectedRaise() *Action {
+func (rs *resizer) handleRejectedRaise() *Action {
 	action, err := rs.found.rejectedRaise, rs.found.rejectedRaise.Rejection(rs.Rejections)
 	if err == nil || !rs.isResizingInPlace() {
 		return nil
 	}
 	if isImpossibleInPlace(err) {
-		action = cmp.Or(rs.guard.checkQuiet(), rs.templateChanger.rollOut(err.Error()))
+		action = cmp.Or(rs.guard.checkNoOtherChange(), rs.templateChanger.rollOut(err.Error()))
 	}
 	isRollingOut := action.Outcome == Change && action.Rejection(rs.Rejections) == nil
-	pod := rs.findPod(func(pod *replica) bool { return pod.rejection != nil && rs.isShort(pod) })
+	pod := rs.findPod(func(pod *replica) bool { return pod.rejection != nil && rs.isShortOfMemory(pod) })
 	if pod == nil || isRollingOut || rs.note.IsRollingOut() {
 		return action
 	}
-	pod.constraint = cutTo(constrain("API server", "%s", describeRejection(pod.rejection)), pods.Memory, pod.Size[pods.Memory], pod.Wanted[pods.Memory])
+	pod.constraint = refuseWithCut(refuseForConstraint("API server", "%s", describeRejection(pod.rejection)), pods.Memory, pod.Size[pods.Memory], pod.Wanted[pods.Memory])
 	pod.Wanted = pod.Size
-	return rs.explainer.explainRemainder()
+	return rs.explainer.explainUnapplied()
 }
 
 // immediateSize returns the size that a pod can get now, without waiting for the other replicas.
-func (rs *resizer) sizeAtOnce(pod *replica) pods.Size {
+func (rs *resizer) immediateSize(pod *replica) pods.Size {
 	size := pod.Wanted
 	isDownUnderLimit := pod.IsDown() && pod.Size[pods.CPU].Limit > 0
 	if isDownUnderLimit && rs.Recommendation.GetWorkload() != nil && !rs.isOff(pods.CPU) {
@@ -128,7 +128,7 @@ func (rs *resizer) mayShrinkAtOnce(pod *replica) bool {
 	if !rs.isResizingInPlace() || pod.IsReady() || rs.Recommendation.GetNeedsRestart() {
 		return false
 	}
-	return rs.guard.checkQuiet() == nil && rs.podSizer.checkScaleDown() == nil
+	return rs.guard.checkNoOtherChange() == nil && rs.podSizer.checkScaleDown() == nil
 }
 
 // mayRestartAtOnce reports whether a container that runs may be restarted without regard to the other replicas.
@@ -147,7 +147,7 @@ func (rs *resizer) shrink() *Action {
 		return nil
 	}
 	pod := slices.MinFunc(remaining, rs.shrinkOrder)
-	if obstacle := cmp.Or(rs.podSizer.checkScaleDown(), rs.guard.checkSteady()); obstacle != nil {
+	if obstacle := cmp.Or(rs.podSizer.checkScaleDown(), rs.guard.checkPodsStable()); obstacle != nil {
 		return obstacle
 	}
 	if rs.note.Goal().NeedsRestart && pod.Wanted[pods.Memory].Request < pod.Size[pods.Memory].Request {
@@ -155,11 +155,11 @@ func (rs *resizer) shrink() *Action {
 		if err := rollout.Rejection(rs.Rejections); err != nil { // Such as a conflict with whoever has created the workload.
 			rollout = refuse("%s", err)
 		}
-		return rs.orAtNextRelease(rollout)
+		return rs.deferToNextRelease(rollout)
 	}
 	if why := pod.RestartReason(pod.Wanted); why != "" {
 		if obstacle := cmp.Or(rs.guard.checkRestart(why), rs.guard.checkRescueOver(why), rs.guard.checkDisruptionBudgets(why, pod)); obstacle != nil {
-			return rs.orAtNextRelease(obstacle)
+			return rs.deferToNextRelease(obstacle)
 		}
 	}
 	action := rs.resizePod(pod, pod.Wanted, PollInterval)
@@ -172,7 +172,7 @@ func (rs *resizer) shrink() *Action {
 // deferToNextRelease handles a scale-down that needs a restart. The argument is the action or the obstacle for that restart, and is
 // normally returned as it is. If it is a refusal, and the webhook can size new pods, the scale-down is split instead. Running pods get the
 // part that needs no restart, and the rest goes into the note for new pods, such as those of the next release.
-func (rs *resizer) orAtNextRelease(answer *Action) *Action {
+func (rs *resizer) deferToNextRelease(answer *Action) *Action {
 	if !answer.isRefusal() || rs.Agent.Webhook != WebhookRegistered {
 		return answer
 	}
@@ -195,7 +195,7 @@ func (rs *resizer) orAtNextRelease(answer *Action) *Action {
 	}
 	forNewPods = rs.noteKeeper.admittedPart(forNewPods)
 	// The note is written first, because the first resize may start the server's cool-down, which holds back the rest.
-	unapplied := constrain(model.NextRelease, "new pods get %s, as at its next release: %s", forNewPods, answer.Reason)
+	unapplied := refuseForConstraint(model.NextRelease, "new pods get %s, as at its next release: %s", forNewPods, answer.Reason)
 	return cmp.Or(rs.noteKeeper.noteForNextRelease(forNewPods), inPlace, unapplied)
 }
 
@@ -206,7 +206,7 @@ func (rs *resizer) shrinkLaggingPod() *Action {
 		return nil // The server asks for a change that has ended with a refusal, or that waits for the agent's limit on the rate.
 	}
 	return rs.firstAction(func(pod *replica) *Action {
-		if pod.Size == pod.Wanted || rs.guard.checkSteady() != nil {
+		if pod.Size == pod.Wanted || rs.guard.checkPodsStable() != nil {
 			return nil
 		}
 		if why := pod.RestartReason(pod.Wanted); why != "" {
@@ -223,7 +223,7 @@ func (rs *resizer) shrinkLaggingPod() *Action {
 // disrupted comes last, so that it does not hold up the rest.
 func (rs *resizer) shrinkOrder(a, b *replica) int {
 	rank := func(pod *replica) int {
-		if pod.protection(rs.now) != "" && pod.RestartReason(pod.Wanted) != "" {
+		if pod.doNotDisruptAnnotation(rs.now) != "" && pod.RestartReason(pod.Wanted) != "" {
 			return 1
 		}
 		return 0
@@ -244,7 +244,7 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 		}
 	}
 	var writes []Write
-	if !rs.isShort(pod) || raised == (pods.Size{}) {
+	if !rs.isShortOfMemory(pod) || raised == (pods.Size{}) {
 		writes = rs.setNoteIfChanged(rs.note)
 	}
 	writes = append(writes, pod.resize(size))
@@ -252,14 +252,14 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 		after, _ := rs.noteKeeper.nextNote(raised)
 		writes = append(writes, rs.setNoteIfChanged(after.RecordResize(pod.Size, size))...)
 	}
-	writes = append(rs.fitter.probes(pod.Size, size), writes...)
-	action := write(ResizedPod, delay, "resized the pod "+pod.Name+" in place", writes...).resizing(pod.Size, size)
-	if rs.podSizer.awaitsNote(pod) && size.Has(rs.note.Size()) && !pod.CreationTimestamp.Time.Before(rs.note.Changed()) {
+	writes = append(rs.fitter.operatorDryRuns(pod.Size, size), writes...)
+	action := write(ResizedPod, delay, "resized the pod "+pod.Name+" in place", writes...).withResize(pod.Size, size)
+	if rs.podSizer.missedNotedSize(pod) && size.HasRequestsOf(rs.note.Size()) && !pod.CreationTimestamp.Time.Before(rs.note.ChangeTime()) {
 		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
 	}
 	action.mayBeNudged = rs.fitter.withNudges(pod, pods.Memory, size[pods.Memory]) != size[pods.Memory]
 	action.isRescue = rs.isKilledAtItsLimit(pod) && raised[pods.Memory].Request > 0
-	action.isLeaving = slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool { return rs.isOff(r) && raised[r].Request > 0 })
+	action.isSizingOff = slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool { return rs.isOff(r) && raised[r].Request > 0 })
 	return action
 }
 
@@ -269,10 +269,10 @@ func (rs *resizer) awaitResizes() *Action {
 		return rs.templateChanger.rollOut("its template was changed before")
 	}
 	for _, pod := range rs.pods {
-		switch obstacle := pod.Obstacle(); {
+		switch obstacle := pod.ResizeObstacle(); {
 		case pod.Unschedulable() != nil:
 			return rs.guard.checkScheduled()
-		case !pod.IsSeen(): // The kubelet has not seen the resize yet, so any obstacle is about an earlier one.
+		case !pod.IsSpecObserved(): // The kubelet has not seen the resize yet, so any obstacle is about an earlier one.
 			return wait(PollInterval, "the pod %s is being resized", pod.Name)
 		case obstacle == nil:
 			if !pod.IsGranted() || kube.Condition(pod.Pod, corev1.PodResizeInProgress) != nil {
@@ -283,7 +283,7 @@ func (rs *resizer) awaitResizes() *Action {
 		case obstacle.Reason == corev1.PodReasonInfeasible:
 			return rs.replaceOrWithdraw(pod, "the node of the pod "+pod.Name+" cannot do it: "+obstacle.Message)
 		case pod.IsDeferred() && pod.constraint != nil: // The kubelet makes the resize when there is room.
-			return rs.explainer.explainRemainder()
+			return rs.explainer.explainUnapplied()
 		default: // The resize of another container is deferred.
 			return wait(BlockedInterval, "the node of the pod %s has no room at the moment: %s", pod.Name, obstacle.Message)
 		}
@@ -296,10 +296,10 @@ func (rs *resizer) awaitResizes() *Action {
 func (rs *resizer) replaceOrWithdraw(pod *replica, why string) *Action {
 	action := rs.templateChanger.rollOut(why)
 	if err := action.Rejection(rs.Rejections); err != nil {
-		action = unreadable(err)
+		action = refuseUnreadable(err)
 	}
 	if action.isRefusal() {
-		withdrawal := rs.withdrawer.settleFor(pod, pod.Granted, action.Reason, note.RetrySize).Writes
+		withdrawal := rs.withdrawer.reduceResize(pod, pod.Granted, action.Reason, note.RetrySize).Writes
 		others := slices.DeleteFunc(rs.withdrawer.askForGranted(), func(w Write) bool { return w.(ResizePod).Pod == pod.Pod })
 		action.Event, action.Writes = TookBackResize, append(withdrawal, others...)
 	}
@@ -319,13 +319,13 @@ func (rs *resizer) moveToLargerNodes() *Action {
 	if pod == nil {
 		return nil
 	}
-	if why := rs.placement.whyBound(pod); why != "" {
-		pod.constraint = pod.constraint.adding("no larger node helps, as " + why)
+	if why := rs.placement.whyCannotLeaveNode(pod); why != "" {
+		pod.constraint = pod.constraint.withRemark("no larger node helps, as " + why)
 		return nil
 	}
 	action := rs.templateChanger.rollOut("the pod " + pod.Name + " has outgrown its node")
 	if action.isRefusal() {
-		pod.constraint = pod.constraint.adding(action.Reason)
+		pod.constraint = pod.constraint.withRemark(action.Reason)
 		return nil
 	}
 	return action
@@ -367,7 +367,7 @@ func (rs *resizer) shrinkFollowers() *Action {
 // rescueAwaitsOnlyKubelets reports whether an urgent raise has been requested for all pods, so that only the kubelets have work left. The
 // rescue then need not wait for another rollout to end, which may last until a person promotes it. The new pods of that rollout get the
 // size from the note.
-func (rs *resizer) isRescued() bool {
+func (rs *resizer) rescueAwaitsOnlyKubelets() bool {
 	switch {
 	case !rs.isRescue(), !rs.note.IsStored():
 		return false

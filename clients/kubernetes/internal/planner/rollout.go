@@ -42,13 +42,13 @@ func (c *templateChanger) rollOut(why string) *Action {
 	// During and right after an urgent raise, the pods are resized in place even if a custom resource has a field for the size. As that is
 	// not possible here, use the field after all.
 	if f, _ := c.findField(); f != nil && (c.isRescue() || c.isRecovering()) {
-		if c.fieldChanger.checkFieldRoute(f) == nil {
+		if c.fieldChanger.checkMayUseField(f) == nil {
 			return cmp.Or(c.guard.checkRescueOver(need), c.fieldChanger.changeField(f), refuse("%s, but %s needs no change", need, f))
 		}
 	}
 	switch {
 	case c.followsUsage():
-		return constrain(model.NotInPlace, "its memory cannot be changed in place (%s)", why)
+		return refuseForConstraint(model.NotInPlace, "its memory cannot be changed in place (%s)", why)
 	case w.Operated != nil:
 		return refuse("its pods cannot be resized in place (%s), and its custom resource is not changed: %s", why, c.whyInPlace)
 	case w.Kind == pods.DaemonSet:
@@ -59,7 +59,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 	inTemplate := pods.SizeOf(declared.Resources)
 	// Start from what a pod has been granted. Unlike the template, that includes the default limits of a LimitRange. A size that a pod only
 	// asks for has not been checked for a template, and may have failed there.
-	from := c.model().Granted
+	from := c.sampleNewPod().Granted
 	if c.note.IsRollingOut() {
 		from = inTemplate
 	}
@@ -87,7 +87,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 		}
 	}
 	obstacle := cmp.Or(c.checkTemplateKept(), c.podSizer.checkScaleDown(), c.guard.checkController(), checkStrategy(w, why), c.guard.checkRestart(need), c.guard.checkRescueOver(need))
-	obstacle = cmp.Or(obstacle, c.guard.checkTake(c.templateResources()))
+	obstacle = cmp.Or(obstacle, c.guard.checkFieldOwnership(c.templateResources()))
 	// A pod is unschedulable for another reason than its size. The rollout would hang, and the agent evicts no replica meanwhile.
 	if !c.note.IsRollingOut() && c.findPod((*replica).IsBarredFromNodes) != nil {
 		obstacle = cmp.Or(obstacle, c.guard.checkScheduled())
@@ -97,7 +97,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 	}
 	obstacle = cmp.Or(obstacle, c.guard.checkUnprotected(need, c.pods...))
 	change := write(ChangedTemplate, BlockedInterval, "changed the template, which replaces its pods", c.changeTemplate(newSize)...)
-	return cmp.Or(obstacle, change.resizing(inTemplate, newSize))
+	return cmp.Or(obstacle, change.withResize(inTemplate, newSize))
 }
 
 // checkTemplateKept refuses if another program has undone the agent's last change of the template.
@@ -131,9 +131,9 @@ func (c *templateChanger) updateTemplate() *Action {
 		return nil
 	case c.guard.checkController() != nil, c.Workload.Operated != nil: // They would change the template back.
 		return nil
-	case c.note.IsAhead(): // The running pods do not have the noted size yet, and it may be withdrawn.
+	case c.note.IsAheadOfPods(): // The running pods do not have the noted size yet, and it may be withdrawn.
 		return nil
-	case c.guard.checkTake(c.templateResources()) != nil:
+	case c.guard.checkFieldOwnership(c.templateResources()) != nil:
 		return nil
 	case c.templateResources().Deployer() != "" && (!c.allows(rolling) || c.Agent.Webhook != NoWebhook):
 		// A deployer such as Argo CD owns the size, and would only see drift. The size is meant to stay in Git, or the webhook gives it to
@@ -164,7 +164,7 @@ func sizeText(size pods.Size) string {
 // changeTemplate returns the writes that give the template's container a size, and that record in the note how to take it back.
 func (c *templateChanger) changeTemplate(size pods.Size) []Write {
 	before := c.set.Declared().Resources
-	n := c.note.RecordRollout(size, c.model().Granted, kube.Rollback{Resources: before, Revision: c.Workload.Template.Annotations[revisionAnnotation]})
+	n := c.note.RecordRollout(size, c.sampleNewPod().Granted, kube.Rollback{Resources: before, Revision: c.Workload.Template.Annotations[revisionAnnotation]})
 	template := c.setTemplate(size.ApplyTo(before), c.revision())
 	template.From, template.To = pods.SizeOf(before), size
 	template.Annotations = pods.RecordChange(sizeAnnotation, sizeText(size), c.now)

@@ -16,7 +16,7 @@ const schedulerBackoff = 10 * time.Second
 // roomChecker checks whether a size fits on nodes, under ResourceQuotas and within LimitRanges. The package room computes what is free. The
 // roomChecker adds which other replicas need a share of that, such as those that have yet to start. Each check returns nil if the size
 // fits, and otherwise an Action that names the obstacle.
-type budgets struct {
+type roomChecker struct {
 	*facts
 
 	placement *placement
@@ -26,7 +26,7 @@ type budgets struct {
 //
 // Room is first set aside for the missing replicas that can start. A pod that is short of memory after an OOM kill shares the rest only
 // with other such pods. Any other pod gets only as much as all replicas can have.
-func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
+func (b *roomChecker) checkRoom(pod *replica, raise room.Raise) *Action {
 	if raise.To.Request > raise.From.Request {
 		if obstacle := b.checkCertainRoom(pod); obstacle != nil {
 			return obstacle
@@ -34,7 +34,7 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 	}
 	resize := room.Resize{
 		Raise: raise, Pod: pod.Replica, Successor: b.successor(pod).Replica,
-		Missing: room.Absent{Count: b.set.CountMissing(), Size: b.nextSize(), Least: b.note.Template()}, Pending: b.returningPods(),
+		Missing: room.AbsentReplicas{Count: b.set.CountMissing(), Size: b.nextSize(), Least: b.note.Template()}, Pending: b.returningPods(),
 	}
 	if b.Workload.RollingOut && b.set.LacksPod() { // The rollout may need one pod more than the workload has replicas.
 		resize.Missing.Count = max(1, resize.Missing.Count)
@@ -43,12 +43,12 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 		}
 	}
 	hasRecovered := pod.IsReady() && !pod.WasKilledSinceResize() && !pod.IsResizing()
-	if raise.Resource == pods.Memory && b.isShort(pod) && !hasRecovered {
+	if raise.Resource == pods.Memory && b.isShortOfMemory(pod) && !hasRecovered {
 		resize.SharesWith = func(other *pods.Replica) bool {
 			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && b.account().HasLessThan(other, pods.Memory, b.unit(pods.Memory))
-			isHeldBack := b.checkRelease(newReplica(other), pods.Memory, raise.To) != nil
+			isHeldBack := b.checkEarlierRelease(newReplica(other), pods.Memory, raise.To) != nil
 			// A pod on a full node or of an earlier release could not use its share.
-			return isShort(other, b.now) && !isOnFullNode && !isHeldBack
+			return isShortOfMemory(other, b.now) && !isOnFullNode && !isHeldBack
 		}
 	} else if obstacle := b.checkRoomForAll(b.set.Replicas, raise); obstacle != nil {
 		return obstacle
@@ -58,9 +58,9 @@ func (b *budgets) checkRoom(pod *replica, raise room.Raise) *Action {
 
 // checkCertainRoom refuses a higher request for a pod whose resize may evict other pods, unless the agent sees all pods and so knows what
 // is free.
-func (b *budgets) checkCertainRoom(pod *replica) *Action {
+func (b *roomChecker) checkCertainRoom(pod *replica) *Action {
 	if b.mayPreemptInPlace(pod) && !b.requireConstraints().SeesAllPods {
-		return lackRoom(pod, "other pods would be evicted if its node had no room, and the agent cannot tell what is free")
+		return refuseForFullNode(pod, "other pods would be evicted if its node had no room, and the agent cannot tell what is free")
 	}
 	return nil
 }
@@ -74,29 +74,29 @@ func (fs *facts) mayPreemptInPlace(pod *replica) bool {
 // returningPods returns the absent replicas that may come back to a node, and for which a raise has to leave room there. Some are just
 // being replaced. Others are refused or find no node because of a size from the agent. Those come back with an earlier size, and in the end
 // with the template's.
-func (b *budgets) returningPods() room.Absent {
-	returning := room.Absent{Size: append(b.note.Fallbacks(), b.nextSize())[0], Least: b.note.Template()}
+func (b *roomChecker) returningPods() room.AbsentReplicas {
+	returning := room.AbsentReplicas{Size: append(b.note.Fallbacks(), b.nextSize())[0], Least: b.note.Template()}
 	// A pod with a high priority would preempt others instead of waiting for a smaller size, and the webhook may not know of a raise yet.
 	// So it needs room for the full size.
-	if room.MayPreempt(b.model().Pod) {
+	if room.MayPreempt(b.sampleNewPod().Pod) {
 		returning.Size = b.nextSize()
 	}
 	awaitedFor := schedulerBackoff
 	if b.note.Size() != b.note.Template() {
-		awaitedFor = maxFallbacks
+		awaitedFor = maxFallbackTime
 	}
-	hasJustFallenBack := b.note.StartFailure() != nil && b.since(b.note.Changed()) < maxMissing
+	hasJustFallenBack := b.note.StartFailure() != nil && b.since(b.note.ChangeTime()) < maxMissing
 	if b.set.Others > 0 || b.since(b.missingSince) < awaitedFor || hasJustFallenBack {
 		returning.Count = min(b.set.CountMissing(), max(1, int64(b.set.Others)))
 	}
 	for _, pod := range b.pods {
-		isUntried := min(b.since(pod.CreationTimestamp.Time), b.since(pod.OwnResize)) < schedulerBackoff
-		mayFallBack := returning.Least.IsBelow(pod.Size) || b.hasGivenMoreThan(pod, returning.Size)
+		isUntried := min(b.since(pod.CreationTimestamp.Time), b.since(pod.AgentResizeTime)) < schedulerBackoff
+		mayFallBack := returning.Least.IsBelow(pod.Size) || b.isPendingWithRaiseAbove(pod, returning.Size)
 		if pod.Spec.NodeName == "" && (isUntried || mayFallBack) {
 			returning.Count++
 		}
 	}
-	if b.note.Leaving() != nil { // The ledger already keeps room for the pod that the agent has evicted, on its old node.
+	if b.note.UnfinishedEviction() != nil { // The ledger already keeps room for the pod that the agent has evicted, on its old node.
 		returning.Count = max(0, returning.Count-1)
 	}
 	return returning
@@ -104,7 +104,7 @@ func (b *budgets) returningPods() room.Absent {
 
 // checkRoomForAll stops a raise unless the quotas allow it for the given replicas and for the missing ones. It also waits while any replica
 // finds no node with enough room.
-func (b *budgets) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *Action {
+func (b *roomChecker) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *Action {
 	if !raise.To.Exceeds(raise.From) {
 		return nil
 	}
@@ -112,13 +112,13 @@ func (b *budgets) checkRoomForAll(replicas []*pods.Replica, raise room.Raise) *A
 	if pod := b.findPod((*replica).FindsNoRoom); pod != nil && !b.isOff(raise.Resource) {
 		return wait(BlockedInterval, "%s", pod.DescribeNoRoom())
 	}
-	return b.checkQuotas(replicas, b.set.CountMissing()+b.countSurge(), raise)
+	return b.checkQuotas(replicas, b.set.CountMissing()+b.countExtraRolloutPods(), raise)
 }
 
 // countExtraRolloutPods returns how many pods beyond its replicas the workload's next rollout needs, which is 0 or 1. A rollout that allows
 // no unavailable pod has to create one first. The result is 0 if the quotas admit no such pod even now, or if the rollout has created it
 // already. A rollout that is under way needs one in any case, as the pod that it has removed last may still count against the quota.
-func (b *budgets) countSurge() int64 {
+func (b *roomChecker) countExtraRolloutPods() int64 {
 	if !b.Workload.NeedsSurge || len(b.pods) > int(b.Workload.Replicas) {
 		return 0
 	}
@@ -134,21 +134,21 @@ func (b *budgets) countSurge() int64 {
 }
 
 // checkQuotas refuses unless the quotas allow a raise for the given replicas and for a number of new pods.
-func (b *budgets) checkQuotas(replicas []*pods.Replica, newPods int64, raise room.Raise) *Action {
+func (b *roomChecker) checkQuotas(replicas []*pods.Replica, newPods int64, raise room.Raise) *Action {
 	return refuseForBudget(b.account().FindFullQuota(raise, replicas, newPods))
 }
 
 // checkNewPod refuses if the API server would not admit one more pod of a size.
-func (b *budgets) checkNewPod(size pods.Size) (obstacle *Action) {
+func (b *roomChecker) checkNewPod(size pods.Size) (obstacle *Action) {
 	for _, r := range pods.Resources {
-		obstacle = cmp.Or(obstacle, b.checkLimitRanges(b.model(), r, size[r]), b.checkQuotas(nil, 1, room.Raise{Resource: r, To: size[r]}))
+		obstacle = cmp.Or(obstacle, b.checkLimitRanges(b.sampleNewPod(), r, size[r]), b.checkQuotas(nil, 1, room.Raise{Resource: r, To: size[r]}))
 	}
 	return obstacle
 }
 
 // checkNodes stops a raise unless all pods can have it on their present nodes. If no pod has a node, some node has to be large enough for
 // the whole wanted size. A size that was cut down to exactly that of a node would find no room beside that node's other pods.
-func (b *budgets) checkNodes(r pods.Resource, current, amount pods.Amount, want pods.Size) *Action {
+func (b *roomChecker) checkNodes(r pods.Resource, current, amount pods.Amount, want pods.Size) *Action {
 	if amount.Request <= current.Request {
 		return nil
 	}
@@ -161,15 +161,15 @@ func (b *budgets) checkNodes(r pods.Resource, current, amount pods.Amount, want 
 // checkSuccessorNodes stops a raise for which pods are replaced, unless another node is large enough for the new pods, or their present
 // nodes have room for the whole raise. It never allows just the part that would fill a node: the agent may not know all pods there, and a
 // new pod that does not fit is a lost replica.
-func (b *budgets) checkSuccessorNodes(r pods.Resource, current, want pods.Size) *Action {
-	if b.placement.checkLargestNode(want, b.set.Nodes()) == nil && !b.placement.wouldPreempt(b.model(), int64(len(b.pods)), current, want) {
+func (b *roomChecker) checkSuccessorNodes(r pods.Resource, current, want pods.Size) *Action {
+	if b.placement.checkLargestNode(want, b.set.Nodes()) == nil && !b.placement.wouldPreempt(b.sampleNewPod(), int64(len(b.pods)), current, want) {
 		return nil
 	}
 	return b.checkNodes(r, current[r], want[r], want)
 }
 
 // checkLimitRanges refuses if a LimitRange would not admit a pod whose container has an amount.
-func (b *budgets) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Amount) *Action {
+func (b *roomChecker) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	for _, limitRange := range b.requireConstraints().LimitRanges {
 		for _, item := range limitRange.Spec.Limits {
 			effective := pods.Amount{Request: cmp.Or(amount.Request, r.In(item.DefaultRequest)), Limit: cmp.Or(amount.Limit, r.In(item.Default))}
@@ -190,7 +190,7 @@ func (b *budgets) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Am
 			default:
 				continue
 			}
-			return constrain("LimitRange "+limitRange.Name, "the LimitRange %s %s for each %s", limitRange.Name, violation, item.Type)
+			return refuseForConstraint("LimitRange "+limitRange.Name, "the LimitRange %s %s for each %s", limitRange.Name, violation, item.Type)
 		}
 	}
 	return nil

@@ -117,8 +117,8 @@ func TestEventOfARefusedPodIsAClaim(t *testing.T) {
 			event := corev1.Event{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "shop"}, Message: fmt.Sprintf(message, test.requested), LastTimestamp: metav1.NewTime(now.Add(-test.age)),
 			}
-			cluster := &room.Cluster{Stakes: []room.Stake{{Loans: []room.Loan{loan}}}, FailedCreates: []corev1.Event{event}}
-			_, givesWay := new(room.Rests).Renewed(cluster, now).Forbid(loan)
+			cluster := &room.Cluster{Commitments: []room.Commitments{{Loans: []room.Loan{loan}}}, FailedCreates: []corev1.Event{event}}
+			_, givesWay := new(room.LoanPauses).Renewed(cluster, now).FindPausedPlace(loan)
 			require.Equal(t, test.givesWay, givesWay)
 		})
 	}
@@ -130,7 +130,7 @@ func FuzzEventOfARefusedPod(fuzz *testing.F) {
 	fuzz.Fuzz(func(t *testing.T, message string) {
 		now := time.Now()
 		event := corev1.Event{Message: message, LastTimestamp: metav1.NewTime(now)}
-		require.True(t, new(room.Rests).Renewed(&room.Cluster{FailedCreates: []corev1.Event{event}}, now).IsEmpty(), "nothing is lent")
+		require.True(t, new(room.LoanPauses).Renewed(&room.Cluster{FailedCreates: []corev1.Event{event}}, now).IsEmpty(), "nothing is lent")
 	})
 }
 
@@ -310,7 +310,7 @@ func TestLentCPUGivesWayOnlyToAPodThatWaitsForIt(t *testing.T) {
 		"the scheduler preempts for it": {waiting("Insufficient cpu", "node-0"), false},
 	} {
 		inventory := room.Inventory{Nodes: list[corev1.Node](f, ""), Neighbours: append(f.neighbours(), room.NeighbourOf(test.pod)), SeesAllPods: true}
-		rests := f.rests.Renewed(&room.Cluster{Inventory: inventory, Stakes: []room.Stake{web.remembers.stake}}, f.Now())
+		rests := f.rests.Renewed(&room.Cluster{Inventory: inventory, Commitments: []room.Commitments{web.remembers.stake}}, f.Now())
 		require.Equal(t, test.givesWay, !rests.IsEmpty(), name)
 	}
 }

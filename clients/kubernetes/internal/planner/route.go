@@ -17,10 +17,10 @@ type router struct{ *planner }
 
 // chooseTarget decides which part of the recommendation is applied, and by which route.
 func (rt router) chooseTarget() {
-	rt.keepAutoscaled()
-	rt.keepIrrecoverableCPU()
-	if rt.followsUsage() && pods.RestartsFor(rt.model().Container, pods.Memory) {
-		rt.target[pods.Memory], rt.remainder = pods.Amount{}, constrain(model.NotInPlace, "its resizePolicy restarts it for each change of memory")
+	rt.dropAutoscaledResources()
+	rt.keepCPUOfImmovablePods()
+	if rt.followsUsage() && pods.RestartsFor(rt.sampleNewPod().Container, pods.Memory) {
+		rt.target[pods.Memory], rt.unapplied = pods.Amount{}, refuseForConstraint(model.NotInPlace, "its resizePolicy restarts it for each change of memory")
 	}
 	if rt.Workload.Operated != nil && !rt.Workload.IsAsleep() {
 		rt.chooseRoute()
@@ -30,7 +30,7 @@ func (rt router) chooseTarget() {
 
 // dropAutoscaledResources removes a resource from the target if a HorizontalPodAutoscaler that the server does not know of scales by its
 // utilization. Another request would change the number of replicas. Memory may always rise.
-func (rt router) keepAutoscaled() {
+func (rt router) dropAutoscaledResources() {
 	for _, r := range pods.Resources {
 		autoscaler := rt.findAutoscaler(r, rt.current[r].Request, rt.target[r].Request)
 		if autoscaler == nil {
@@ -41,9 +41,9 @@ func (rt router) keepAutoscaled() {
 		}
 		var dropped pods.Size
 		dropped[r], rt.target[r] = rt.target[r], pods.Amount{}
-		nextPodDiffers := rt.Workload.IsAsleep() && !rt.nextSize().Has(dropped)
-		if nextPodDiffers || rt.findPod(func(pod *replica) bool { return !pod.Size.Has(dropped) }) != nil {
-			rt.remainder = cmp.Or(rt.remainder, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
+		nextPodDiffers := rt.Workload.IsAsleep() && !rt.nextSize().HasRequestsOf(dropped)
+		if nextPodDiffers || rt.findPod(func(pod *replica) bool { return !pod.Size.HasRequestsOf(dropped) }) != nil {
+			rt.unapplied = cmp.Or(rt.unapplied, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
 				"let a source of the server read it", autoscaler.Name, r))
 		}
 	}
@@ -51,7 +51,7 @@ func (rt router) keepAutoscaled() {
 
 // keepCPUOfImmovablePods does not let the CPU follow the load down if a pod cannot move to another node and there is a node autoscaler. The
 // autoscaler would remove the freed capacity or fill it with other pods, and the pod would starve when the load returns.
-func (rt router) keepIrrecoverableCPU() {
+func (rt router) keepCPUOfImmovablePods() {
 	if !rt.hasFollowingCPU() || !rt.lowers(pods.CPU) || model.Adjustment(rt.Recommendation, size.CPU).GetCause() == reason.Pinned {
 		return
 	}
@@ -59,10 +59,10 @@ func (rt router) keepIrrecoverableCPU() {
 		if !rt.placement.canAddNode(pod, pod.Size) {
 			continue
 		}
-		if why := rt.gate.whyCannotMove(pod); why != "" {
-			kept := constrain("autoscaler of nodes", "its cpu does not follow the load down, as the pod %s could not move to get it back: %s", pod.Name, why)
+		if why := rt.evictionChecker.whyCannotMove(pod); why != "" {
+			kept := refuseForConstraint("autoscaler of nodes", "its cpu does not follow the load down, as the pod %s could not move to get it back: %s", pod.Name, why)
 			// A rollout or an unready replica ends by itself, so the change then waits instead of being refused.
-			rt.target[pods.CPU], rt.remainder = pods.Amount{}, cmp.Or(rt.guard.checkQuiet(), rt.guard.checkAllReady(), kept)
+			rt.target[pods.CPU], rt.unapplied = pods.Amount{}, cmp.Or(rt.guard.checkNoOtherChange(), rt.guard.checkAllReady(), kept)
 			return
 		}
 	}
@@ -84,44 +84,44 @@ func (rt router) chooseRoute() {
 	case obstacle != nil:
 		rt.raiseInPlace(obstacle)
 		if !rt.isRescue() {
-			rt.target, rt.remainder = pods.Size{}, obstacle
+			rt.target, rt.unapplied = pods.Size{}, obstacle
 		}
 		return
 	case f == nil:
 		rt.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", rt.Workload.Resource(), rt.Container)
 		return
 	}
-	changesSize := !pods.SizeFromAPI(rt.Admitted.GetCurrent(), nil).Has(pods.SizeFromAPI(rt.Admitted.GetTarget(), nil))
+	changesSize := !pods.SizeFromAPI(rt.Admitted.GetCurrent(), nil).HasRequestsOf(pods.SizeFromAPI(rt.Admitted.GetTarget(), nil))
 	if _, err := pods.HandedOver(f.Object); err != nil && changesSize && !rt.isRescue() {
 		// The hand-over annotation is invalid. Its author wants the field changed, and has to learn why that does not happen.
-		rt.remainder = refuse("%s stays: %v", f, err)
+		rt.unapplied = refuse("%s stays: %v", f, err)
 	}
-	if rt.current.Has(rt.target) { // Only the replicas change, or the pods have their size by now.
+	if rt.current.HasRequestsOf(rt.target) { // Only the replicas change, or the pods have their size by now.
 		rt.target = pods.Size{}
 		return
 	}
-	if obstacle := rt.fieldChanger.checkFieldRoute(f); obstacle != nil || rt.isRescue() || rt.followsLoad() {
+	if obstacle := rt.fieldChanger.checkMayUseField(f); obstacle != nil || rt.isRescue() || rt.followsLoad() {
 		rt.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
 		return
 	}
 	inField := rt.fieldSize(f)
 	// The field may set the size of several services, and has to be large enough for all of them.
 	shared := rt.sharedField.sharedTarget(inField)
-	newSize, whyKept := inField.Resized(shared), rt.sharedField.explainKept(f, shared)
+	newSize, whyKept := inField.Resized(shared), rt.sharedField.explainNotLowered(f, shared)
 	switch {
 	case whyKept != nil && !rt.current.IsBelow(rt.target):
 		rt.raiseInPlace(whyKept)
 	case newSize != inField && rt.sharedField.checkMembers(f).isRefusal():
 		rt.raiseInPlace(rt.sharedField.checkMembers(f))
-	case rt.budgets.checkSuccessorNodes(pods.Memory, inField, newSize) != nil:
+	case rt.roomChecker.checkSuccessorNodes(pods.Memory, inField, newSize) != nil:
 		rt.whyInPlace = "its new pods would find no node"
 	case newSize != inField && !inField.IsAbove(newSize) && rt.isRecovering():
-		rt.whyInPlace = "a pod is recovering from an OOM kill" // followRescue changes the field later.
+		rt.whyInPlace = "a pod is recovering from an OOM kill" // copyRaiseToField changes the field later.
 	case newSize != inField:
 		rt.field = f
 	default:
-		rt.followField(f, shared)
-		rt.remainder = cmp.Or(whyKept, rt.remainder)
+		rt.narrowTargetToField(f, shared)
+		rt.unapplied = cmp.Or(whyKept, rt.unapplied)
 	}
 }
 
@@ -130,7 +130,7 @@ func (rt router) chooseRoute() {
 func (rt router) raiseInPlace(obstacle *Action) {
 	rt.whyInPlace = obstacle.Reason
 	if rt.lowers(pods.CPU) || rt.lowers(pods.Memory) {
-		rt.remainder = obstacle
+		rt.unapplied = obstacle
 	}
 	rt.keepOnlyRaises()
 }
@@ -138,7 +138,7 @@ func (rt router) raiseInPlace(obstacle *Action) {
 // narrowTargetToField handles a field that has the right size already. It lowers nothing below what the services of that field need. If the
 // agent has written the field and the operator may still be replacing pods, the change waits for the operator. Otherwise the operator has
 // no reason to replace them, as after earlier resizes in place, and they are resized in place.
-func (rt router) followField(f *field, shared pods.Size) {
+func (rt router) narrowTargetToField(f *sizeField, shared pods.Size) {
 	for _, r := range pods.Resources {
 		switch {
 		case rt.lowers(r) && shared[r].Request < rt.current[r].Request:
@@ -172,8 +172,8 @@ func (rt router) chooseReplicas() {
 	if len(rt.requireConstraints().Horizontal) > 0 { // A HorizontalPodAutoscaler controls the replicas. scaler.scale reports that.
 		return
 	}
-	if obstacle := rt.scaler.checkTakeReplicas(); obstacle != nil && target != w.Replicas {
-		rt.replicas, rt.remainder = w.Replicas, obstacle
+	if obstacle := rt.scaler.checkReplicasOwnership(); obstacle != nil && target != w.Replicas {
+		rt.replicas, rt.unapplied = w.Replicas, obstacle
 		if target > w.Replicas {
 			rt.keepOnlyRaises() // The smaller size was computed for more replicas.
 		}
@@ -189,10 +189,10 @@ func (rt router) chooseReplicas() {
 	keepsVolumes := deletesVolumes && !isAllowed
 	switch {
 	case target < w.Replicas && keepsVolumes:
-		rt.replicas, rt.remainder = w.Replicas, constrain("volumes", "%s", kube.DescribeKeptVolumes(w.Replicas, target))
+		rt.replicas, rt.unapplied = w.Replicas, refuseForConstraint("volumes", "%s", kube.DescribeKeptVolumes(w.Replicas, target))
 	case target < min(least, w.Replicas):
 		rt.replicas = min(least, w.Replicas)
-		rt.remainder = constrain(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", rt.replicas, target)
+		rt.unapplied = refuseForConstraint(w.Resource().String(), "it keeps %d replicas instead of %d, so that one can take over", rt.replicas, target)
 	case target > w.Replicas:
 		rt.fitReplicas(target)
 	}
@@ -201,12 +201,12 @@ func (rt router) chooseReplicas() {
 // fitReplicas adds only the replicas that the quotas admit. A smaller size was computed for all replicas of the target, so nothing is
 // lowered if some do not fit.
 func (rt router) fitReplicas(target int32) {
-	size := rt.nextSize().GrownTo(rt.model().Size.Resized(rt.target))
+	size := rt.nextSize().GrownTo(rt.sampleNewPod().Size.Resized(rt.target))
 	fitting, quota := rt.account().FitReplicas(target, size)
 	if quota == nil {
 		return
 	}
-	rt.replicas, rt.remainder = fitting, refuseForBudget(quota)
-	rt.remainder.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", fitting, target, rt.remainder.Reason)
+	rt.replicas, rt.unapplied = fitting, refuseForBudget(quota)
+	rt.unapplied.Reason = fmt.Sprintf("it gets %d replicas instead of %d: %s", fitting, target, rt.unapplied.Reason)
 	rt.keepOnlyRaises()
 }

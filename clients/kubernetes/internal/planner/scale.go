@@ -24,14 +24,14 @@ type scaler struct {
 
 // checkReplicasOwnership refuses if a deployer, such as Helm, has applied the number of replicas and has not handed it over to the agent.
 // If a hand-over would not help, because something else forbids the change too, it returns nil, and scale reports that reason.
-func (s *scaler) checkTakeReplicas() *Action {
+func (s *scaler) checkReplicasOwnership() *Action {
 	w := s.Workload
 	if w.Operated == nil && s.guard.checkController() == nil {
-		return s.guard.checkTake(w.ReplicaCount())
+		return s.guard.checkFieldOwnership(w.ReplicaCount())
 	}
 	if resource := w.Resource(); resource != nil {
 		if field, whyFixed := resource.Replicas(w.Operated.WorkloadObject); whyFixed == "" {
-			return s.guard.checkTake(pods.ReplicaCountIn(field))
+			return s.guard.checkFieldOwnership(pods.ReplicaCountIn(field))
 		}
 	}
 	return nil
@@ -57,10 +57,10 @@ func (s *scaler) scale() *Action {
 	// An autoscaler is independent unless it follows Tidemark's recommendation through KEDA.
 	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
 	change, evaluated := fmt.Sprintf("from %d to %d", w.Replicas, replicas), s.Recommendation.GetCurrent().GetReplicas()
-	isRaiseIncomplete := s.explainer.explainRemainder() != nil && s.findPod(func(pod *replica) bool { return pod.Size.IsBelow(s.target) }) != nil
+	isRaiseIncomplete := s.explainer.explainUnapplied() != nil && s.findPod(func(pod *replica) bool { return pod.Size.IsBelow(s.target) }) != nil
 	switch {
-	case s.guard.checkQuiet() != nil:
-		return s.guard.checkQuiet()
+	case s.guard.checkNoOtherChange() != nil:
+		return s.guard.checkNoOtherChange()
 	case s.requireConstraints().Err != nil: // An autoscaler may control the replicas.
 		return wait(PollInterval, "its replicas stay while its constraints are unknown: %v", s.requireConstraints().Err)
 	case len(autoscalers) > 0 && independent < 0:
@@ -68,7 +68,7 @@ func (s *scaler) scale() *Action {
 	case replicas < w.Replicas && evaluated != w.Replicas:
 		return wait(BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again", w.Replicas, evaluated)
 	case replicas < w.Replicas && isRaiseIncomplete:
-		return s.explainer.explainRemainder() // The lower number of replicas was computed for pods with the full raise.
+		return s.explainer.explainUnapplied() // The lower number of replicas was computed for pods with the full raise.
 	case w.Operated == nil && s.guard.checkController() != nil:
 		return s.guard.checkController()
 	case independent >= 0:
@@ -78,7 +78,7 @@ func (s *scaler) scale() *Action {
 		return s.scaleWithOperator(replicas, change)
 	}
 	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, pods.RecordChange(replicasAnnotation, change, s.now)})
-	action = action.scaling(w.Replicas, replicas)
+	action = action.withScaling(w.Replicas, replicas)
 	if w.Annotations[replicasAnnotation] == change {
 		return cmp.Or(checkNotUndone(w, "replicas", replicasAnnotation), action)
 	}
@@ -89,7 +89,7 @@ func (s *scaler) scale() *Action {
 func (s *scaler) scaleWithOperator(replicas int32, change string) *Action {
 	o := s.Workload.Operated
 	if o.Err != nil {
-		return unreadable(o.Err)
+		return refuseUnreadable(o.Err)
 	}
 	field, whyFixed := o.Replicas(o.WorkloadObject)
 	if whyFixed != "" {
@@ -112,7 +112,7 @@ func (s *scaler) scaleWithOperator(replicas int32, change string) *Action {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(o, field, last))
 	}
 	patch := patchField(s.now, field, field.SetCount(replicas), note.FieldChange{Replicas: change})
-	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), patch).scaling(s.Workload.Replicas, replicas))
+	return cmp.Or(obstacle, write(Scaled, PollInterval, fmt.Sprintf("changed %s %s", field, change), patch).withScaling(s.Workload.Replicas, replicas))
 }
 
 // awaitPods waits until the workload has as many pods as replicas.

@@ -62,14 +62,14 @@ type Snapshot struct {
 	IsJustTurnedOff bool
 	// LastNewPod is when the webhook was last called for a new pod of the workload. It may be zero.
 	LastNewPod time.Time
-	Rests      *room.Rests // where no CPU is lent; it may be nil
+	LoanPauses *room.LoanPauses // where no CPU is lent; it may be nil
 	// Constraints is nil in a snapshot from the agent's caches. See Decision.NeedsConstraints.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
-	// again after each, so that the plan can go another way.
+	// again after each, so that the planner can choose another action.
 	Rejections map[string]error
 	// Answers are those to the questions of this step. See Decision.Questions.
-	Answers []Answered
+	Answers []AnsweredQuestion
 	// SizeRecords are what the agent remembers of the pods that it has resized.
 	SizeRecords map[types.UID]pods.SizeRecord
 }

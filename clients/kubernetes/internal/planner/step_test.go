@@ -56,12 +56,12 @@ func (s *service) step(cause trigger) planner.Decision {
 			continue
 		}
 		if err := action.Rejection(snapshot.Rejections); err != nil {
-			return planner.Decision{Action: planner.Action{Outcome: planner.Wait, Reason: err.Error(), Delay: planner.PollInterval}, Revisit: planner.PollInterval, IsOpen: action.IsOpen}
+			return planner.Decision{Action: planner.Action{Outcome: planner.Wait, Reason: err.Error(), Delay: planner.PollInterval}, Revisit: planner.PollInterval, HasActiveChange: action.HasActiveChange}
 		}
 		s.recordSizes(snapshot, &action)
 		written, err := s.execute(&action)
 		if err == nil {
-			s.remembers.history, s.remembers.stake = action.History, action.Stake
+			s.remembers.history, s.remembers.stake = action.History, action.Commitments
 			s.said = append(s.said, action.Reason, action.Problem, action.Notice)
 			return action
 		}
@@ -77,7 +77,7 @@ func (s *service) step(cause trigger) planner.Decision {
 // snapshot returns what the agent has in its caches and its memory.
 func (s *service) snapshot(cause trigger) *planner.Snapshot {
 	snapshot := &planner.Snapshot{
-		Service: s.read(), Agent: s.agent, History: s.remembers.history, IsReported: true, Rests: s.rests, Rejections: map[string]error{},
+		Service: s.read(), Agent: s.agent, History: s.remembers.history, IsReported: true, LoanPauses: s.rests, Rejections: map[string]error{},
 	}
 	snapshot.LastNewPod, snapshot.SizeRecords = s.remembers.lastNewPod, s.sizeRecords
 	if cause == byAdmission || s.remembers.isPending {
@@ -122,7 +122,7 @@ func (s *service) readWhatIsNeeded(snapshot *planner.Snapshot, action *planner.D
 	case !action.NeedsAllPods && len(action.NeedsVolumes) == 0:
 		for _, q := range action.Questions {
 			answer := s.prober.Ask(context.Background(), pods.NewSet(snapshot.Workload, s.container, snapshot.Pods), snapshot.Main, q)
-			snapshot.Answers = append(snapshot.Answers, planner.Answered{Question: q, Answer: answer})
+			snapshot.Answers = append(snapshot.Answers, planner.AnsweredQuestion{Question: q, Answer: answer})
 		}
 		return len(action.Questions) > 0
 	}

@@ -28,14 +28,14 @@ type temporaryCPU struct {
 	current, target pods.Amount
 	lasting         pods.Amount // what pods return to
 
-	isActive    bool // pods may have temporary CPU, or are to get some
-	isWanted    bool // the target includes temporary CPU
-	isAlone     bool // the change that is being applied is only about temporary CPU
-	keepInPlace bool // a lasting change of CPU that comes with it must not replace pods now
+	isActive     bool // pods may have temporary CPU, or are to get some
+	isWanted     bool // the target includes temporary CPU
+	isOnlyChange bool // the change that is being applied is only about temporary CPU
+	keepInPlace  bool // a lasting change of CPU that comes with it must not replace pods now
 }
 
 // clampToChange limits an amount to the range between the current CPU and the target.
-func (t *temporaryCPU) between(amount pods.Amount) pods.Amount {
+func (t *temporaryCPU) clampToChange(amount pods.Amount) pods.Amount {
 	return amount.AtLeast(t.current.AtMost(t.target)).AtMost(t.current.AtLeast(t.target))
 }
 
@@ -43,9 +43,9 @@ func (t *temporaryCPU) between(amount pods.Amount) pods.Amount {
 type lender struct {
 	*facts
 
-	budgets   *budgets
-	podSizer  *podSizer
-	explainer *explainer
+	roomChecker *roomChecker
+	podSizer    *podSizer
+	explainer   *explainer
 }
 
 // wantedCPU returns the CPU that a pod should have, with the temporary part.
@@ -54,11 +54,11 @@ func (l *lender) wantedCPU(pod *replica) pods.Amount {
 	if !t.isActive {
 		return want
 	}
-	isSetByPerson := pod.OtherResize.After(pod.OwnResize) && want != want.MovedTo(t.current)
+	isSetByPerson := pod.OtherResizeTime.After(pod.AgentResizeTime) && want != want.MovedTo(t.current)
 	if isSetByPerson && (t.current == t.target || l.wasResizedSinceEvaluation(pod)) {
 		return want
 	}
-	lent := want.MovedTo(cmp.Or(l.note.Goal().LentCPU, t.between(want))) // Without a note, a pod keeps what it has got so far.
+	lent := want.MovedTo(cmp.Or(l.note.Goal().LentCPU, t.clampToChange(want))) // Without a note, a pod keeps what it has got so far.
 	if !l.isSized(pods.CPU) {
 		lent = want.MovedTo(t.lasting)
 	}
@@ -88,7 +88,7 @@ func (l *lender) applyTemporaryCPU() *Action {
 			continue // A resize while the container is down would not reach the pod's cgroup.
 		}
 		if failure := l.note.ResizeFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) && pods.SizeOf(failure.Size)[pods.CPU] == want {
-			pod.temporaryConstraint = constrain("earlier failure", "%s", l.note.Describe(failure))
+			pod.temporaryConstraint = refuseForConstraint("earlier failure", "%s", l.note.Describe(failure))
 			continue
 		}
 		if actual == nil {
@@ -104,9 +104,9 @@ func (l *lender) applyTemporaryCPU() *Action {
 			continue
 		}
 		method := "changed the temporary CPU of the pod " + pod.Name + " in place"
-		action := write(ResizedPod, NextStepDelay, method, pod.resizeCPU(fitting[pods.CPU])).resizing(current, fitting)
+		action := write(ResizedPod, NextStepDelay, method, pod.resizeCPU(fitting[pods.CPU])).withResize(current, fitting)
 		if err := action.Rejection(l.Rejections); err != nil {
-			pod.temporaryConstraint = constrain("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
+			pod.temporaryConstraint = refuseForConstraint("API server", "the pod %s cannot be resized in place: %v", pod.Name, err)
 			continue
 		}
 		action.Writes = append(l.setNoteIfChanged(l.note), action.Writes...)
@@ -119,45 +119,45 @@ func (l *lender) applyTemporaryCPU() *Action {
 // CPU (see withExtraCPU), and the pod must be one of its pods.
 func (l *lender) checkTemporaryCPU(actual *planner, pod *replica, amount pods.Amount) *Action {
 	if pods.RestartsFor(pod.Container, pods.CPU) {
-		return constrain("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
+		return refuseForConstraint("resizePolicy", "its container restarts when its cpu is resized, and temporary CPU allows no restart")
 	}
 	if obstacle := l.checkAdmitted(pod, pods.CPU, amount); obstacle != nil {
 		return obstacle
 	}
 	if !amount.Exceeds(pod.CPU) {
-		return l.budgets.checkLimitRanges(pod, pods.CPU, amount)
+		return l.roomChecker.checkLimitRanges(pod, pods.CPU, amount)
 	}
 	if failure := l.note.ExtraCPUFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) {
-		return lackRoom(pod, "%s", failure.Reason)
+		return refuseForFullNode(pod, "%s", failure.Reason)
 	}
-	if pod.IsDeferred() && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && l.isShort(pod) {
-		return lackRoom(pod, "its kubelet makes no other resize while the pod %s waits for memory", pod.Name)
+	if pod.IsDeferred() && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && l.isShortOfMemory(pod) {
+		return refuseForFullNode(pod, "its kubelet makes no other resize while the pod %s waits for memory", pod.Name)
 	}
 	if amount.Request > pod.CPU.Request {
 		if obstacle := l.checkTemporaryRequest(pod, amount.Request); obstacle != nil {
 			return obstacle
 		}
 	}
-	if obstacle := cmp.Or(l.budgets.checkLimitRanges(pod, pods.CPU, amount), l.checkRest(pod, amount)); obstacle != nil {
+	if obstacle := cmp.Or(l.roomChecker.checkLimitRanges(pod, pods.CPU, amount), l.checkLoanPause(pod, amount)); obstacle != nil {
 		return obstacle
 	}
 	raise := room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}
 	if node := actual.account().FindFullNodeOf(pod.Replica, raise); node != nil {
 		return refuseForBudget(node)
 	}
-	return actual.budgets.checkQuotas(actual.set.Replicas, l.set.CountMissing(), raise)
+	return actual.roomChecker.checkQuotas(actual.set.Replicas, l.set.CountMissing(), raise)
 }
 
 // checkTemporaryRequest returns the obstacle that keeps a pod from a higher CPU request, or nil. The pod's limit may rise in spite of it.
 func (l *lender) checkTemporaryRequest(pod *replica, request int64) *Action {
 	if l.Workload.RestartsStuckResizes() {
-		return constrain(l.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
+		return refuseForConstraint(l.Workload.Resource().String(), "the operator would restart the pod if its node had no room")
 	}
 	current := l.temporary.current.Request
 	if autoscaler := l.findAutoscaler(pods.CPU, current, request); autoscaler != nil && request > current {
-		return constrain("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
+		return refuseForConstraint("HorizontalPodAutoscaler "+autoscaler.Name, "the HorizontalPodAutoscaler %s can still add replicas", autoscaler.Name)
 	}
-	return l.budgets.checkCertainRoom(pod)
+	return l.roomChecker.checkCertainRoom(pod)
 }
 
 // awaitTemporaryCPU waits until the kubelets have applied the temporary CPU. It then reports the constraint, if a pod has got less than it
@@ -167,9 +167,9 @@ func (l *lender) awaitTemporaryCPU() *Action {
 		return nil
 	}
 	for _, pod := range l.pods {
-		isResizing := pod.AwaitsOwnResize() && pod.GrantedCPU() != pod.CPU
+		isResizing := pod.AwaitsAgentResize() && pod.GrantedCPU() != pod.CPU
 		if pod.IsRunning() && isResizing {
-			return wait(l.pollSince(pod.OwnResize), "the pod %s is being resized", pod.Name)
+			return wait(l.pollSince(pod.AgentResizeTime), "the pod %s is being resized", pod.Name)
 		}
 	}
 	if pod := l.explainer.findConstrained(func(pod *replica) *Action { return pod.temporaryConstraint }); pod != nil {
@@ -190,7 +190,7 @@ func (l *lender) awaitTemporaryCPU() *Action {
 // the room.
 func (l *lender) reclaimLentCPU() *Action {
 	return l.firstAction(func(pod *replica) *Action {
-		obstacle := l.checkRest(pod, pod.CPU)
+		obstacle := l.checkLoanPause(pod, pod.CPU)
 		if obstacle == nil || !pod.canReturnCPU() {
 			return nil
 		}
@@ -214,17 +214,17 @@ func (l *lender) mayKeep(pod *replica, limitAlone pods.Amount) bool {
 	if pod.IsGuaranteed() {
 		return false // Its QoS class would change.
 	}
-	return l.checkRest(pod, limitAlone) == nil && l.budgets.checkLimitRanges(pod, pods.CPU, limitAlone) == nil
+	return l.checkLoanPause(pod, limitAlone) == nil && l.roomChecker.checkLimitRanges(pod, pods.CPU, limitAlone) == nil
 }
 
 // checkLoanPause refuses an amount of CPU that includes a loan, if lending is paused on the pod's node or under its quota. That is so while
 // another pod needs the room, and for a while afterwards.
-func (l *lender) checkRest(pod *replica, amount pods.Amount) *Action {
-	place, isPaused := l.Rests.Forbid(room.LoanOf(pod.Replica, amount))
+func (l *lender) checkLoanPause(pod *replica, amount pods.Amount) *Action {
+	place, isPaused := l.LoanPauses.FindPausedPlace(room.LoanOf(pod.Replica, amount))
 	if !isPaused {
 		return nil
 	}
-	action := constrain(place.Name(), "another pod has just needed the room of the %s", place.Name())
+	action := refuseForConstraint(place.Name(), "another pod has just needed the room of the %s", place.Name())
 	action.lacksRoom, action.fullNode = true, place.Node
 	return action
 }

@@ -40,19 +40,19 @@ func (w *withdrawer) withdrawBlockedResizes() *Action { return w.firstAction(w.w
 // withdrawResize replaces a pod's blocked resize by the part of it that the kubelet will apply. It returns nil if the pod has no blocked
 // resize, or should go on waiting.
 func (w *withdrawer) withdrawResize(pod *replica) *Action {
-	if !pod.IsBlocked() || (w.Recommendation == nil && !w.IsLeaving) {
+	if !pod.IsResizeBlocked() || (w.Recommendation == nil && !w.IsLeaving) {
 		return nil
 	}
-	if action := w.settleExtraCPU(pod); action != nil {
+	if action := w.withdrawExtraCPU(pod); action != nil {
 		return action
 	}
-	if !pod.IsSeen() {
+	if !pod.IsSpecObserved() {
 		return nil // The kubelet has not seen the latest resize, so the obstacle is about an earlier one.
 	}
 	if w.cannotLowerLimit(pod) {
 		return w.keepLimit(pod)
 	}
-	obstacle := pod.Obstacle()
+	obstacle := pod.ResizeObstacle()
 	why := fmt.Sprintf("the node of the pod %s had no room (%s)", pod.Name, obstacle.Message)
 	if !pod.IsDeferred() {
 		why = fmt.Sprintf("the node of the pod %s has refused the resize (%s)", pod.Name, obstacle.Message)
@@ -60,32 +60,32 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 	raisesBoth := pod.Size[pods.CPU].Exceeds(pod.Granted[pods.CPU]) && pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 	lacksOnlyMemory := room.RefusesOnlyMemory(pod.Replica) || (pod.IsDeferred() && room.ShortageOf(pod.Replica).IsOf(pods.Memory))
 	switch {
-	case raisesBoth && !w.isOpen && room.RefusesOnlyMemory(pod.Replica):
+	case raisesBoth && !w.hasActiveChange && room.RefusesOnlyMemory(pod.Replica):
 		// The kubelet resizes no memory, and no change is in progress that could replace the pod. Keep the raise of CPU.
-		return w.settleFor(pod, pod.Size.With(pods.Memory, pod.Granted[pods.Memory]), why, note.RetrySize)
+		return w.reduceResize(pod, pod.Size.With(pods.Memory, pod.Granted[pods.Memory]), why, note.RetrySize)
 	case raisesBoth && obstacle.Reason != corev1.PodReasonError && !lacksOnlyMemory:
 		// The CPU may be what blocks the resize. Memory is more urgent, so ask for it alone.
-		return w.settleFor(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
+		return w.reduceResize(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
 	case w.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
-		return w.settleFor(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
+		return w.reduceResize(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
 	case pod.IsDeferred() && pod.Granted.IsBelow(pod.Size) && w.mayPreemptInPlace(pod):
 		// Another pod has taken the room first, and would be preempted if this resize stayed pending.
-		return w.settleFor(pod, w.fitter.fitKubelet(pod, pod.Granted, pod.Size), why, note.RetrySize)
+		return w.reduceResize(pod, w.fitter.fitKubelet(pod, pod.Granted, pod.Size), why, note.RetrySize)
 	case obstacle.Reason == corev1.PodReasonError:
 		return nil
 	case w.shouldStopAsking(pod):
 		return write(TookBackResize, NextStepDelay, "took back a resize, as "+why, w.withdrawAllResizes()...)
-	case !pod.IsDeferred() && !w.isShort(pod) && w.isOpen:
+	case !pod.IsDeferred() && !w.isShortOfMemory(pod) && w.hasActiveChange:
 		// The change that is in progress may replace the pods instead (see resizer.awaitResizes).
 		return nil
 	}
 	if free := w.fitter.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
-		return w.settleFor(pod, free, why, note.RetrySize)
+		return w.reduceResize(pod, free, why, note.RetrySize)
 	}
 	// A change may replace all pods through their template. A replica that is down cannot wait for that, and is evicted instead.
-	mayBeRolledOut := w.isOpen && (pod.IsReady() || w.Agent.Webhook == NoWebhook)
+	mayBeRolledOut := w.hasActiveChange && (pod.IsReady() || w.Agent.Webhook == NoWebhook)
 	if !mayBeRolledOut && !pod.IsDeferred() {
-		return w.settleFor(pod, pod.Granted, why, note.RetrySize)
+		return w.reduceResize(pod, pod.Granted, why, note.RetrySize)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (w *withdrawer) shouldStopAsking(pod *replica) bool {
 	}
 	isOptionalRaise := func(r pods.Resource) bool { return pod.Size[r].Exceeds(pod.Granted[r]) && !w.isOff(r) }
 	// The pod needs the memory, or its resize is no raise that could be given up. The planner would ask for it again at once.
-	if w.isShort(pod) || !slices.ContainsFunc(pods.Resources, isOptionalRaise) {
+	if w.isShortOfMemory(pod) || !slices.ContainsFunc(pods.Resources, isOptionalRaise) {
 		return false
 	}
 	// The scheduler counts a pending resize as made, and a replica that finds no node needs that room more.
@@ -112,10 +112,10 @@ func (w *withdrawer) isUnwanted(pod *replica) bool {
 		wanted = pods.Size{}
 	}
 	memory := &wanted[pods.Memory].Request
-	if w.note.HasLimitAlone() {
+	if w.note.HasLimitAboveRequest() {
 		*memory = max(*memory, pod.Granted[pods.Memory].Limit)
 	}
-	*memory = max(*memory, w.podSizer.owedMemory(pod).Capacity())
+	*memory = max(*memory, w.podSizer.minMemoryAfterKill(pod).Capacity())
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
 		most := max(wanted[r].Request, w.current[r].Request, pod.Granted[r].Request)
 		if !IsHeld(w.Recommendation) {
@@ -127,7 +127,7 @@ func (w *withdrawer) isUnwanted(pod *replica) bool {
 
 // reduceResize replaces a pod's blocked resize by one to the given size. It records the refusal in the note, the agent's annotation on the
 // workload, so that the rest is not tried again on that node for a while.
-func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
+func (w *withdrawer) reduceResize(pod *replica, size pods.Size, why string, retryAfter time.Duration) *Action {
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
 	for _, r := range pods.Resources {
 		if r == pods.CPU && room.RefusesOnlyMemory(pod.Replica) {
@@ -147,22 +147,22 @@ func (w *withdrawer) settleFor(pod *replica, size pods.Size, why string, retryAf
 		n = n.RecordRefusal(refusal)
 		return write(TookBackResize, NextStepDelay, n.Describe(n.ResizeFailure()), resize, w.setNote(n))
 	}
-	refusal.Reason, refusal.RetryAfter = pod.describeDeferral(), w.retryRefusal(pod)
+	refusal.Reason, refusal.RetryAfter = pod.describeDeferral(), w.noRoomRetryDelay(pod)
 	if w.Workload.RestartsStuckResizes() {
 		refusal.Reason += ", and the operator restarts such a pod"
 	}
-	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s, as %s", size, why), resize, w.setNote(n.RecordNoRoom(refusal)))
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("reduced the resize to %s, as %s", size, why), resize, w.setNote(n.RecordNoRoom(refusal)))
 }
 
 // noRoomRetryDelay returns how long a pod waits before it asks again for a raise that its kubelet had no room for. The next resize then
 // stays deferred, and the kubelet applies it as soon as there is room.
-func (w *withdrawer) retryRefusal(pod *replica) time.Duration {
+func (w *withdrawer) noRoomRetryDelay(pod *replica) time.Duration {
 	switch {
 	case w.requireConstraints().SeesAllPods: // The agent's data were only out of date. It will not ask for more than is free.
 		return retrySeenNode
 	case w.Workload.RestartsStuckResizes(): // Each attempt may cost a restart.
 		return note.RetrySize
-	case w.isShort(pod):
+	case w.isShortOfMemory(pod):
 		return retryShortPod
 	default:
 		return retryFullNode
@@ -180,7 +180,7 @@ func (w *withdrawer) withdrawAllResizes() []Write {
 // granted.
 func (w *withdrawer) askForGranted() (writes []Write) {
 	for _, pod := range w.pods {
-		if pod.AwaitsOwnResize() {
+		if pod.AwaitsAgentResize() {
 			writes = append(writes, ResizePod{pod.Pod, w.Container, *pod.ContainerStatus.Resources})
 		}
 	}
@@ -190,10 +190,10 @@ func (w *withdrawer) askForGranted() (writes []Write) {
 // cannotLowerLimit reports whether to give up on lowering the memory limit of a blocked pod. The kubelet refuses a limit below the usage
 // including the page cache, and that usage may never fall.
 func (w *withdrawer) cannotLowerLimit(pod *replica) bool {
-	if pod.Obstacle().Reason != corev1.PodReasonError || pods.Memory.In(pod.Container.Resources.Limits) >= pods.GrantedLimit(pod.ContainerStatus) {
+	if pod.ResizeObstacle().Reason != corev1.PodReasonError || pods.Memory.In(pod.Container.Resources.Limits) >= pods.GrantedLimit(pod.ContainerStatus) {
 		return false
 	}
-	since := pod.Obstacle().LastTransitionTime.Time
+	since := pod.ResizeObstacle().LastTransitionTime.Time
 	if w.since(since) > maxLimitError {
 		return true
 	}
@@ -208,12 +208,12 @@ func (w *withdrawer) cannotLowerLimit(pod *replica) bool {
 
 // keepLimit takes back a lower memory limit that the kubelet cannot apply. The request stays lowered, unless it has to equal the limit.
 func (w *withdrawer) keepLimit(pod *replica) *Action {
-	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.Obstacle().Message)
+	why := fmt.Sprintf("the node of the pod %s could not lower the memory limit (%s)", pod.Name, pod.ResizeObstacle().Message)
 	size := pod.Size
 	size[pods.Memory].Limit = pod.Granted[pods.Memory].Limit
 	if pod.Size[pods.Memory].Request == pod.Size[pods.Memory].Limit && size != pod.Size {
 		size[pods.Memory] = pod.Granted[pods.Memory]
-		return w.settleFor(pod, size, why, retryLimit)
+		return w.reduceResize(pod, size, why, retryLimit)
 	}
 	resize := ResizePod{pod.Pod, w.Container, *pod.Container.Resources.DeepCopy()}
 	resize.Resources.Limits[corev1.ResourceMemory] = *pod.ContainerStatus.Resources.Limits.Memory()
@@ -225,7 +225,7 @@ func (w *withdrawer) keepLimit(pod *replica) *Action {
 
 // keepsBoost reports whether the kubelet of a blocked pod has refused for good to take back the extra CPU that the pod got for its start.
 func (w *withdrawer) keepsBoost(pod *replica) bool {
-	if pod.Obstacle().Reason != corev1.PodReasonInfeasible || pod.GrantedCPU() == pod.CPU {
+	if pod.ResizeObstacle().Reason != corev1.PodReasonInfeasible || pod.GrantedCPU() == pod.CPU {
 		return false
 	}
 	return kube.ReadBoost(pod.Annotations, w.Container).IsIn(kube.ResourcesOf(pod.ContainerStatus.Resources))
@@ -233,8 +233,8 @@ func (w *withdrawer) keepsBoost(pod *replica) bool {
 
 // withdrawExtraCPU is withdrawResize for a blocked resize that adds temporary CPU, or that takes back a startup boost. It returns nil for
 // any other resize.
-func (w *withdrawer) settleExtraCPU(pod *replica) *Action {
-	obstacle, granted, keepsBoost := pod.Obstacle(), pod.GrantedCPU(), w.keepsBoost(pod)
+func (w *withdrawer) withdrawExtraCPU(pod *replica) *Action {
+	obstacle, granted, keepsBoost := pod.ResizeObstacle(), pod.GrantedCPU(), w.keepsBoost(pod)
 	if !keepsBoost && !pod.AwaitsExtraCPU() {
 		return nil
 	}
@@ -245,21 +245,21 @@ func (w *withdrawer) settleExtraCPU(pod *replica) *Action {
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Size: pods.Size{pods.CPU: pod.CPU}, Reason: why, RetryAfter: retryFullNode}
 	n, reduced := w.note, granted
 	switch {
-	case !pod.IsSeen(): // The condition is about an earlier resize.
+	case !pod.IsSpecObserved(): // The condition is about an earlier resize.
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
 	case room.ShortageOf(pod.Replica).IsOf(pods.CPU):
 		reduced = newPlanner(w.withExtraCPU()).fitter.fitKubelet(pod, pods.Size{pods.CPU: granted}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
 		if w.requireConstraints().SeesAllPods {
 			refusal.RetryAfter = retrySeenNode
 		}
-	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !w.isShort(pod):
+	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !w.isShortOfMemory(pod):
 		// A raise of memory that is not urgent blocks the resize, so that raise is taken back.
-		return w.settleFor(pod, pod.Granted, why, note.RetrySize)
+		return w.reduceResize(pod, pod.Granted, why, note.RetrySize)
 	case keepsBoost:
 		refusal.RetryAfter = retryLimit
 		n = n.RecordKeptBoost(refusal)
 	case obstacle.Reason == corev1.PodReasonInfeasible:
 		refusal.RetryAfter = note.RetrySize
 	}
-	return write(TookBackResize, NextStepDelay, fmt.Sprintf("settled for %s of cpu, as %s", pods.CPU.Describe(reduced), why), pod.resizeCPU(reduced), w.setNote(n.RecordExtraCPURefusal(refusal)))
+	return write(TookBackResize, NextStepDelay, fmt.Sprintf("reduced the resize to %s of cpu, as %s", pods.CPU.Describe(reduced), why), pod.resizeCPU(reduced), w.setNote(n.RecordExtraCPURefusal(refusal)))
 }

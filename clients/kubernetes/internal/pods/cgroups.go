@@ -35,10 +35,10 @@ type Cgroup struct {
 	Since   time.Time        // when the cgroup was found to be stale
 	// Restarts is the sum of the restarts of all containers at the resize. Only the kill of a later run shows that the new limit is not in
 	// force.
-	Restarts int32
-	extraRun bool      // Restarts has been raised once to allow one more run; see updateLocked
-	Nudges   int       // how many nudges the agent has made for the present limit
-	Nudged   time.Time // the time of the last nudge
+	Restarts    int32
+	hasExtraRun bool      // Restarts has been raised once to allow one more run; see updateLocked
+	Nudges      int       // how many nudges the agent has made for the present limit
+	Nudged      time.Time // the time of the last nudge
 	// IsGuessed says that the pod was resized before the agent watched it, so the limit may well be in force.
 	IsGuessed bool
 }
@@ -122,8 +122,8 @@ func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 	}
 	// The container ended while it was being resized, so the new limit may be in force. Allow one more run to find out, which is cheaper
 	// than replacing the pod.
-	if !state.extraRun && diedDuringResize(old, pod) {
-		state.extraRun = CountRestarts(pod) > state.Restarts
+	if !state.hasExtraRun && diedDuringResize(old, pod) {
+		state.hasExtraRun = CountRestarts(pod) > state.Restarts
 		state.Restarts = CountRestarts(pod)
 	}
 	delete(g.stale, pod.UID)

@@ -95,7 +95,7 @@ func PartToApply(resources corev1.ResourceRequirements) corev1.ResourceRequireme
 // release would fail with a conflict or change the field back. HandOverAnnotation and the flag --force-conflicts allow it anyway.
 //
 // The object must come from the API server. The agent's caches keep too little of its metadata.
-func (f SpecField) CheckTake(forceConflicts bool) error {
+func (f SpecField) CheckMayChange(forceConflicts bool) error {
 	if forceConflicts {
 		return nil
 	}

@@ -102,13 +102,13 @@ func TestAnnotationHandsOverOnlyWhatItNames(t *testing.T) {
 	} {
 		w := pods.NewWorkload(newDeployment())
 		w.Annotations, w.ManagedFields = map[string]string{pods.HandOverAnnotation: value}, appliedBy("helm", ownsReplicas)
-		if err := w.ReplicaCount().CheckTake(false); refusal == "" {
+		if err := w.ReplicaCount().CheckMayChange(false); refusal == "" {
 			require.NoError(t, err)
 		} else {
 			require.ErrorContains(t, err, refusal)
 		}
 		require.Equal(t, refusal == "", w.ReplicaCount().IsHandedOver())
-		require.NoError(t, w.ReplicaCount().CheckTake(true), "with --force-conflicts")
+		require.NoError(t, w.ReplicaCount().CheckMayChange(true), "with --force-conflicts")
 	}
 }
 

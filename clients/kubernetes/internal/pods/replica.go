@@ -38,7 +38,7 @@ type Replica struct {
 
 	// These say when the agent, and when anybody else, last resized the container in place. A time is zero if the pod's managed fields show
 	// no such resize.
-	OwnResize, OtherResize time.Time
+	AgentResizeTime, OtherResizeTime time.Time
 }
 
 // NewReplica describes a pod, which must have the container.
@@ -46,8 +46,8 @@ func NewReplica(pod *corev1.Pod, container string) *Replica {
 	r := &Replica{Pod: pod, Container: FindContainer(&pod.Spec, container), ContainerStatus: kube.StatusOf(pod, container)}
 	r.Size, r.Granted = SizeOf(r.Container.Resources), SizeOf(*cmp.Or(r.ContainerStatus.Resources, &r.Container.Resources))
 	r.Wanted, r.CPU, r.Boost = r.Size, r.Size[CPU], kube.ActiveBoost(pod, r.Container)
-	r.OwnResize, r.OtherResize = lastResizes(pod, container)
-	r.leaderRank = r.leaderLabels()
+	r.AgentResizeTime, r.OtherResizeTime = lastResizes(pod, container)
+	r.leaderRank = r.countLeaderLabels()
 	return r
 }
 
@@ -108,7 +108,7 @@ var (
 
 // countLeaderLabels counts the labels that call the pod a leader. The template may give such a label to all pods, so the leader is the pod
 // with the highest count.
-func (r *Replica) leaderLabels() (count int) {
+func (r *Replica) countLeaderLabels() (count int) {
 	for name, value := range r.Labels {
 		isRole := leaderRole.MatchString(value) && roleName.MatchString(name)
 		isFlag := strings.EqualFold(value, "true") && leaderFlag.MatchString(name)
@@ -136,7 +136,7 @@ func (r *Replica) UnreadyFor(now time.Time) time.Duration {
 }
 
 // minUsefulRun is how long a container has to run to be of use to its clients.
-const minService = 30 * time.Second
+const minUsefulRun = 30 * time.Second
 
 // Serves reports whether the replica is of use to its clients, if only between its kills. No pod is ready just after a kill, so the length
 // of the last run decides then.
@@ -147,12 +147,12 @@ func (r *Replica) Serves(now time.Time) bool {
 		return running != nil
 	case last.Reason == kube.RestartingAll: // Nothing says how long the last run was.
 		return true
-	case r.IsReady() && running != nil && now.Sub(running.StartedAt.Time) >= minService:
+	case r.IsReady() && running != nil && now.Sub(running.StartedAt.Time) >= minUsefulRun:
 		return true
 	case r.UnreadyFor(now) >= now.Sub(last.StartedAt.Time): // It was killed before it became ready, such as while it loaded its data.
 		return false
 	default:
-		return last.FinishedAt.Sub(last.StartedAt.Time) >= minService
+		return last.FinishedAt.Sub(last.StartedAt.Time) >= minUsefulRun
 	}
 }
 
@@ -170,13 +170,13 @@ func (r *Replica) KillTime() time.Time { return KillTime(r.ContainerStatus) }
 
 // IsAmountFromAgent reports whether the agent was the last to resize the container, and has set the given resource in the pod. The first
 // alone is not enough: a resize that ends a boost, for example, says nothing about who has set the memory.
-func (r *Replica) HasOwnAmount(resource Resource) bool {
-	return r.IsOwnResize() && WasResizedByAgent(r.Pod, resource)
+func (r *Replica) IsAmountFromAgent(resource Resource) bool {
+	return r.IsLastResizeByAgent() && WasResizedByAgent(r.Pod, resource)
 }
 
 // WasKilledSinceResize reports whether the container was OOM-killed after the agent last resized it. The API has both times in whole
 // seconds. If they are equal, the resize is taken to be the answer to the kill, because that usually comes within the same second.
-func (r *Replica) WasKilledSinceResize() bool { return r.KillTime().After(r.OwnResize) }
+func (r *Replica) WasKilledSinceResize() bool { return r.KillTime().After(r.AgentResizeTime) }
 
 // resizeLag is how long a container that runs may keep its earlier limit after a resize.
 const resizeLag = 5 * time.Second
@@ -184,23 +184,25 @@ const resizeLag = 5 * time.Second
 // HasTriedResize reports whether the container was OOM-killed although the agent's last resize was certainly in force by then.
 func (r *Replica) HasTriedResize() bool {
 	started, killed, ok := kube.OOMKill(LastTermination(r.ContainerStatus))
-	return ok && (started.After(r.OwnResize) || killed.Sub(r.OwnResize) > resizeLag)
+	return ok && (started.After(r.AgentResizeTime) || killed.Sub(r.AgentResizeTime) > resizeLag)
 }
 
 // WasResized reports whether anybody has resized the container in place.
-func (r *Replica) WasResized() bool { return !r.OwnResize.IsZero() || !r.OtherResize.IsZero() }
+func (r *Replica) WasResized() bool {
+	return !r.AgentResizeTime.IsZero() || !r.OtherResizeTime.IsZero()
+}
 
 // IsLastResizeByAgent reports whether the agent was the last to resize the container.
-func (r *Replica) IsOwnResize() bool { return r.OwnResize.After(r.OtherResize) }
+func (r *Replica) IsLastResizeByAgent() bool { return r.AgentResizeTime.After(r.OtherResizeTime) }
 
 // IsSpecObserved reports whether the kubelet has seen the pod's latest spec. Kubelets before 1.34 do not say, which counts as true.
-func (r *Replica) IsSeen() bool {
+func (r *Replica) IsSpecObserved() bool {
 	return r.Status.ObservedGeneration == 0 || r.Status.ObservedGeneration >= r.Generation
 }
 
 // IsGranted reports whether the kubelet says that the container has what it asks for.
 func (r *Replica) IsGranted() bool {
-	if !r.IsSeen() || r.ContainerStatus.Resources == nil {
+	if !r.IsSpecObserved() || r.ContainerStatus.Resources == nil {
 		return false
 	}
 	return SameResources(*r.ContainerStatus.Resources, r.Container.Resources)
@@ -209,7 +211,7 @@ func (r *Replica) IsGranted() bool {
 // IsResizing reports whether the kubelet has yet to see the pod's latest spec, or to apply a resize to any container that the agent has
 // resized.
 func (r *Replica) IsResizing() bool {
-	return !r.IsSeen() || slices.ContainsFunc(kube.LongRunning(&r.Spec), func(container *corev1.Container) bool {
+	return !r.IsSpecObserved() || slices.ContainsFunc(kube.LongRunning(&r.Spec), func(container *corev1.Container) bool {
 		actual := kube.StatusOf(r.Pod, container.Name).Resources
 		byAgent, _ := lastResizes(r.Pod, container.Name)
 		if actual == nil || byAgent.IsZero() {
@@ -220,7 +222,7 @@ func (r *Replica) IsResizing() bool {
 }
 
 // ResizeObstacle returns the condition that says why the kubelet does not resize the pod, or nil.
-func (r *Replica) Obstacle() *corev1.PodCondition {
+func (r *Replica) ResizeObstacle() *corev1.PodCondition {
 	if progress := kube.Condition(r.Pod, corev1.PodResizeInProgress); progress != nil && progress.Reason == corev1.PodReasonError {
 		return progress
 	}
@@ -228,15 +230,15 @@ func (r *Replica) Obstacle() *corev1.PodCondition {
 }
 
 // AwaitsAgentResize reports whether the container's last resize is the agent's, and the kubelet has not applied it yet.
-func (r *Replica) AwaitsOwnResize() bool {
-	if !r.IsOwnResize() || r.ContainerStatus.Resources == nil {
+func (r *Replica) AwaitsAgentResize() bool {
+	if !r.IsLastResizeByAgent() || r.ContainerStatus.Resources == nil {
 		return false
 	}
 	return !SameResources(*r.ContainerStatus.Resources, r.Container.Resources)
 }
 
 // IsResizeBlocked reports whether the kubelet says that it cannot apply the agent's last resize of the container.
-func (r *Replica) IsBlocked() bool { return r.AwaitsOwnResize() && r.Obstacle() != nil }
+func (r *Replica) IsResizeBlocked() bool { return r.AwaitsAgentResize() && r.ResizeObstacle() != nil }
 
 // Unschedulable returns the condition that says why no node takes the pod, or nil.
 func (r *Replica) Unschedulable() *corev1.PodCondition { return Unschedulable(r.Pod) }
@@ -256,12 +258,12 @@ func (r *Replica) RestartReason(size Size) string {
 
 // IsDeferred reports whether the kubelet waits for free capacity on the node to apply the agent's last resize of the container.
 func (r *Replica) IsDeferred() bool {
-	return r.IsBlocked() && r.Obstacle().Reason == corev1.PodReasonDeferred
+	return r.IsResizeBlocked() && r.ResizeObstacle().Reason == corev1.PodReasonDeferred
 }
 
 // IsRefusedForGood reports whether the kubelet refuses a raise, and does not just defer it until the node has free capacity.
 func (r *Replica) IsRefusedForGood() bool {
-	if !r.IsBlocked() || r.IsDeferred() {
+	if !r.IsResizeBlocked() || r.IsDeferred() {
 		return false
 	}
 	return slices.ContainsFunc(Resources, func(resource Resource) bool { return r.Size[resource].Exceeds(r.Granted[resource]) })
@@ -305,9 +307,9 @@ func (r *Replica) Total(resource Resource, amount Amount) Amount {
 	// The total is the container's amount plus what the rest of the pod adds, but no less than the total with an empty container. What the
 	// rest adds is the total with hugeAmount, minus hugeAmount.
 	least, most := r.totals[0][resource], r.totals[1][resource]
-	total := Amount{Request: max(least.Request, most.Request-huge+amount.Request)}
+	total := Amount{Request: max(least.Request, most.Request-hugeAmount+amount.Request)}
 	if amount.Limit > 0 {
-		total.Limit = max(least.Limit, most.Limit-huge+amount.Limit)
+		total.Limit = max(least.Limit, most.Limit-hugeAmount+amount.Limit)
 	}
 	return total
 }
@@ -318,14 +320,14 @@ func (r *Replica) TotalSize(size Size) Size {
 }
 
 // hugeAmount is so large that a container with it always decides the pod's total, however large the init containers are.
-const huge = 1 << 48
+const hugeAmount = 1 << 48
 
 // extremeTotals returns two sizes of the whole pod, from which Total derives all others. In the first, the container and the init
 // containers that follow it have the least possible amount. In the second, they have hugeAmount.
 func (r *Replica) extremeTotals(following Followers) (totals []Size) {
 	pod := &corev1.Pod{Spec: r.Spec}
 	pod.Spec.Containers, pod.Spec.InitContainers = slices.Clone(r.Spec.Containers), slices.Clone(r.Spec.InitContainers)
-	for _, amount := range []Amount{{Limit: 1}, {Request: huge, Limit: huge}} { // With a limit of 0, the pod would have no limit.
+	for _, amount := range []Amount{{Limit: 1}, {Request: hugeAmount, Limit: hugeAmount}} { // With a limit of 0, the pod would have no limit.
 		resources := Size{amount, amount}.Requirements()
 		for i, init := range r.Spec.InitContainers {
 			pod.Spec.InitContainers[i].Resources = Follow(init.Resources, resources, following[init.Name])

@@ -79,7 +79,7 @@ func TestResizeIsTheAgentsOnlyIfItHasResizedThatContainer(t *testing.T) {
 		}, false, false},
 	} {
 		replica := pods.NewReplica(runningPod(test.change), "db")
-		require.Equal(t, test.isOwn, replica.IsOwnResize(), name)
+		require.Equal(t, test.isOwn, replica.IsLastResizeByAgent(), name)
 		require.Equal(t, test.isResized, replica.WasResized(), name)
 	}
 }
@@ -102,7 +102,7 @@ func TestResizeIsUnderWayUntilTheKubeletHasSeenAndMadeIt(t *testing.T) {
 		"the kubelet has not reported": {runningPod(own, func(p *corev1.Pod) { p.Status.ContainerStatuses = nil }), state{}},
 	} {
 		replica := pods.NewReplica(test.pod, "db")
-		got := state{replica.IsGranted(), replica.IsResizing(), replica.IsBlocked()}
+		got := state{replica.IsGranted(), replica.IsResizing(), replica.IsResizeBlocked()}
 		require.Equal(t, test.is, got, name)
 	}
 }

@@ -24,21 +24,21 @@ type Set struct {
 	All []*corev1.Pod
 	// FailingJobPods are the pods of a CronJob's Jobs that restart after an OOM kill of the container, or are unschedulable. The pods of
 	// Jobs are never in Replicas.
-	RunsInTrouble []*Replica
+	FailingJobPods []*Replica
 	// jobsWithoutPod are the names of a CronJob's active Jobs that have no pod.
-	idleJobs []string
+	jobsWithoutPod []string
 }
 
 // NewSet returns the set of those candidates that belong to a workload.
 func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
-	s := &Set{Workload: w, Container: container, idleJobs: slices.Clone(w.ActiveJobs)}
+	s := &Set{Workload: w, Container: container, jobsWithoutPod: slices.Clone(w.ActiveJobs)}
 	for i := range candidates {
 		pod := &candidates[i]
 		if kind, name := OwnerOf(pod); kind == Job && pod.Status.Phase != corev1.PodFailed {
-			s.idleJobs = slices.DeleteFunc(s.idleJobs, func(job string) bool { return job == name })
+			s.jobsWithoutPod = slices.DeleteFunc(s.jobsWithoutPod, func(job string) bool { return job == name })
 		}
-		if w.Kind == CronJob && IsRunInTrouble(pod) && FindContainer(&pod.Spec, container) != nil {
-			s.RunsInTrouble = append(s.RunsInTrouble, NewReplica(pod, container))
+		if w.Kind == CronJob && IsFailingJobPod(pod) && FindContainer(&pod.Spec, container) != nil {
+			s.FailingJobPods = append(s.FailingJobPods, NewReplica(pod, container))
 		}
 		if !w.Owns(pod) {
 			continue
@@ -52,7 +52,7 @@ func NewSet(w *Workload, container string, candidates []corev1.Pod) *Set {
 			s.Replicas = append(s.Replicas, NewReplica(pod, container))
 		}
 	}
-	s.RunsInTrouble = slices.DeleteFunc(s.RunsInTrouble, func(pod *Replica) bool {
+	s.FailingJobPods = slices.DeleteFunc(s.FailingJobPods, func(pod *Replica) bool {
 		return pod.KillTime().IsZero() && pod.Unschedulable() == nil // Another container was killed.
 	})
 	slices.SortStableFunc(s.Replicas, func(a, b *Replica) int { return cmp.Or(b.KillTime().Compare(a.KillTime()), LeaderLast(a, b)) })
@@ -67,16 +67,16 @@ func (s *Set) With(replicas ...*Replica) *Set {
 }
 
 // OfFailingJobPods returns a set whose replicas are the FailingJobPods of this one.
-func (s *Set) OfRunsInTrouble() *Set {
-	runs := &Set{Workload: s.Workload, Container: s.Container, Replicas: s.RunsInTrouble}
-	for _, pod := range s.RunsInTrouble {
+func (s *Set) OfFailingJobPods() *Set {
+	runs := &Set{Workload: s.Workload, Container: s.Container, Replicas: s.FailingJobPods}
+	for _, pod := range s.FailingJobPods {
 		runs.All = append(runs.All, pod.Pod)
 	}
 	return runs
 }
 
 // IsFailingJobPod reports whether a pod belongs to a Job, and either is unschedulable or has a container that restarts after an OOM kill.
-func IsRunInTrouble(pod *corev1.Pod) bool {
+func IsFailingJobPod(pod *corev1.Pod) bool {
 	if kind, _ := OwnerOf(pod); kind != Job || !kube.IsLive(pod) {
 		return false
 	}
@@ -108,7 +108,7 @@ func (s *Set) LacksPod() bool {
 		return s.Workload.CreateError != ""
 	}
 	if s.Workload.Kind == CronJob {
-		return len(s.idleJobs) > 0
+		return len(s.jobsWithoutPod) > 0
 	}
 	if s.Others > 0 || len(s.Replicas) >= int(s.Workload.Replicas) {
 		return false
@@ -126,7 +126,7 @@ func (s *Set) FindRefusal(events []corev1.Event) string {
 	var latest time.Time
 	for i := range events {
 		event := &events[i]
-		isOfJob := event.InvolvedObject.Kind == Job && slices.Contains(s.idleJobs, event.InvolvedObject.Name)
+		isOfJob := event.InvolvedObject.Kind == Job && slices.Contains(s.jobsWithoutPod, event.InvolvedObject.Name)
 		isOwn := isOfJob || event.InvolvedObject.UID == s.Workload.UID
 		if isOwn && !event.LastTimestamp.Time.Before(latest) {
 			refusal, latest = event.Message, event.LastTimestamp.Time

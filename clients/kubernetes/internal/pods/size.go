@@ -163,7 +163,7 @@ func (s Size) GrownTo(other Size) Size {
 }
 
 // HasRequestsOf reports whether the size has the requests of a target. It ignores limits, and resources that the target does not request.
-func (s Size) Has(target Size) bool { return !s.IsAbove(target) && !s.IsBelow(target) }
+func (s Size) HasRequestsOf(target Size) bool { return !s.IsAbove(target) && !s.IsBelow(target) }
 
 // IsAbove reports whether the size requests more of anything than a target.
 func (s Size) IsAbove(target Size) bool {

@@ -32,7 +32,7 @@ func (r *Replica) SizeRecord(remembered SizeRecord, declared Size) SizeRecord {
 	}
 	if record == (SizeRecord{}) {
 		record.FirstMemory = current[Memory].Capacity()
-		if first := declared[Memory].Capacity(); first > 0 && r.HasOwnAmount(Memory) { // An earlier agent may have raised it.
+		if first := declared[Memory].Capacity(); first > 0 && r.IsAmountFromAgent(Memory) { // An earlier agent may have raised it.
 			record.FirstMemory = min(record.FirstMemory, first)
 		}
 	}

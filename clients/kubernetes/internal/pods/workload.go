@@ -109,7 +109,7 @@ func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 			if rolling.Partition != nil {
 				w.Partition = *rolling.Partition
 			}
-			w.AllAtOnce = isAll(rolling.MaxUnavailable, w.Replicas)
+			w.AllAtOnce = coversAllReplicas(rolling.MaxUnavailable, w.Replicas)
 		}
 		w.AllAtOnce = w.AllAtOnce || !w.OnDelete && !isRollingUpdate(string(o.Spec.UpdateStrategy.Type))
 		w.Ordered, w.MinReadySeconds = o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement, o.Spec.MinReadySeconds
@@ -124,7 +124,7 @@ func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 		w.Replicas, w.Updated, w.Seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
 		w.Paused, w.RollingOut, w.CreateError = o.Spec.Paused, o.Status.Replicas > w.Updated, CreateError(o)
 		rolling := o.Spec.Strategy.RollingUpdate
-		w.AllAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || rolling != nil && isAll(rolling.MaxUnavailable, w.Replicas)
+		w.AllAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || rolling != nil && coversAllReplicas(rolling.MaxUnavailable, w.Replicas)
 		if rolling != nil {
 			unavailable, _ := intstr.GetScaledValueFromIntOrPercent(rolling.MaxUnavailable, int(w.Replicas), false) // The API server has checked it.
 			w.NeedsSurge = unavailable == 0
@@ -166,7 +166,7 @@ func CreateError(d *appsv1.Deployment) string {
 func isRollingUpdate(strategy string) bool { return strategy == "" || strategy == "RollingUpdate" }
 
 // coversAllReplicas reports whether a maxUnavailable lets a rollout take away all replicas at once. It is false for a single replica.
-func isAll(maxUnavailable *intstr.IntOrString, replicas int32) bool {
+func coversAllReplicas(maxUnavailable *intstr.IntOrString, replicas int32) bool {
 	if maxUnavailable == nil || replicas <= 1 {
 		return false
 	}

@@ -24,8 +24,8 @@ type Account struct {
 type balance struct {
 	*Budget
 
-	free     int64
-	isVacant bool // the budget is of a node on which the DaemonSet has yet to start its pod
+	free            int64
+	awaitsDaemonPod bool // the budget is of a node on which the DaemonSet has yet to start its pod
 }
 
 // Account returns the account of the ledger's service. The argument is a pod like the next one that the workload creates.
@@ -42,7 +42,7 @@ func (a *Account) balancesOf(r pods.Resource) []balance {
 	a.balances[r] = make([]balance, len(budgets))
 	for i, free := range a.ledger.freeNow(budgets) {
 		b := budgets[i]
-		a.balances[r][i] = balance{Budget: b, free: free, isVacant: !b.isQuota() && !hasReplica[b.id.node]}
+		a.balances[r][i] = balance{Budget: b, free: free, awaitsDaemonPod: !b.isQuota() && !hasReplica[b.id.node]}
 	}
 	return a.balances[r]
 }
@@ -91,7 +91,7 @@ type Raise struct {
 }
 
 // AbsentReplicas describes replicas that do not run yet. A raise has to leave room for as many of them as could start at all.
-type Absent struct {
+type AbsentReplicas struct {
 	Count int64
 	Size  pods.Size // of the container
 	Least pods.Size // the smaller size that they get if Size does not fit; it may be empty
@@ -106,7 +106,7 @@ type Resize struct {
 	SharesWith func(*pods.Replica) bool
 	// Missing are the replicas that the quotas have yet to admit, and Pending those that have yet to get a node. Successor is an example of
 	// such a pod.
-	Missing, Pending Absent
+	Missing, Pending AbsentReplicas
 	Successor        *pods.Replica
 }
 
@@ -124,7 +124,7 @@ func (a *Account) FindFullBudget(resize Resize) *Budget {
 		if !b.covers(pod) {
 			continue
 		}
-		if b.growth(own.Replicas, resize.To, resize.SharesWith) > a.freeFor(resize, b) {
+		if b.extraUsage(own.Replicas, resize.To, resize.SharesWith) > a.freeFor(resize, b) {
 			return b.Budget
 		}
 	}
@@ -147,7 +147,7 @@ func (a *Account) freeFor(resize Resize, b balance) int64 {
 }
 
 // freeAfter returns what is left of the balance once as many of the absent replicas have started as fit.
-func (b balance) freeAfter(absent Absent, example *pods.Replica) int64 {
+func (b balance) freeAfter(absent AbsentReplicas, example *pods.Replica) int64 {
 	perPod := b.usage(example, absent.Size[b.Resource])
 	if perPod == 0 {
 		return b.free
@@ -167,7 +167,7 @@ func (a *Account) FindFullQuota(raise Raise, replicas []*pods.Replica, newPods i
 		if raise.From != (pods.Amount{}) && perPod <= b.usage(a.next, raise.From) {
 			continue // The amount takes no more of this quota than the pods had.
 		}
-		if b.growth(replicas, raise.To, nil)+newPods*perPod > b.free {
+		if b.extraUsage(replicas, raise.To, nil)+newPods*perPod > b.free {
 			return b.Budget
 		}
 	}
@@ -203,8 +203,8 @@ func (a *Account) FindFullNode(r pods.Resource, amount pods.Amount) *Budget {
 		if b.isQuota() {
 			continue
 		}
-		more := b.growth(a.ledger.own.Replicas, amount, nil)
-		if b.isVacant {
+		more := b.extraUsage(a.ledger.own.Replicas, amount, nil)
+		if b.awaitsDaemonPod {
 			more = b.usage(a.next, amount)
 		}
 		if kept := a.keptForSuccessor(b.id.node, r); kept > 0 {
@@ -230,7 +230,7 @@ func (a *Account) FindFullNodeOf(pod *pods.Replica, raise Raise) *Budget {
 	if !ok || b.usage(pod, raise.To) <= b.usage(pod, raise.From) {
 		return nil
 	}
-	if b.growth(a.ledger.own.Replicas, raise.To, nil) > b.free {
+	if b.extraUsage(a.ledger.own.Replicas, raise.To, nil) > b.free {
 		return b.Budget
 	}
 	return nil
@@ -261,7 +261,7 @@ func (a *Account) FitReplicas(wanted int32, size pods.Size) (fitting int32, full
 			if !b.isQuota() || perPod == 0 {
 				continue
 			}
-			added := (b.free - b.growth(own.Replicas, size[r], nil)) / perPod
+			added := (b.free - b.extraUsage(own.Replicas, size[r], nil)) / perPod
 			most := max(int64(own.Workload.Replicas), int64(len(own.Replicas))+added)
 			if most < int64(fitting) {
 				fitting, full = int32(most), b.Budget

@@ -30,8 +30,8 @@ type Budget struct {
 	hard int64 // the total, in millicores or bytes
 
 	// These fields are set only for a quota.
-	scope   *corev1.ResourceQuotaSpec
-	counted int64 // the usage in the quota's status
+	scope         *corev1.ResourceQuotaSpec
+	reportedUsage int64 // the usage in the quota's status
 }
 
 func budgetOfNode(node *corev1.Node, r pods.Resource) *Budget {
@@ -46,7 +46,7 @@ func budgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Bu
 		if hard, ok := quota.Spec.Hard[key]; ok {
 			budgets = append(budgets, &Budget{
 				Name: "ResourceQuota " + quota.Name, Resource: r, id: budgetID{namespace: quota.Namespace, quota: quota.Name, key: string(key)},
-				hard: r.AmountOf(hard), scope: &quota.Spec, counted: r.AmountOf(quota.Status.Used[key]),
+				hard: r.AmountOf(hard), scope: &quota.Spec, reportedUsage: r.AmountOf(quota.Status.Used[key]),
 			})
 		}
 	}
@@ -80,7 +80,7 @@ func (b *Budget) covers(pod *pods.Replica) bool {
 }
 
 // countAmount returns the part of an amount that the budget counts: its request or its limit.
-func (b *Budget) in(amount pods.Amount) int64 {
+func (b *Budget) countAmount(amount pods.Amount) int64 {
 	if b.id.countsLimits() {
 		return amount.Limit
 	}
@@ -88,16 +88,16 @@ func (b *Budget) in(amount pods.Amount) int64 {
 }
 
 // countSize is countAmount for the budget's resource in a size.
-func (b *Budget) of(size pods.Size) int64 { return b.in(size[b.Resource]) }
+func (b *Budget) countSize(size pods.Size) int64 { return b.countAmount(size[b.Resource]) }
 
 // usage returns what a pod takes of the budget if its container has an amount.
 func (b *Budget) usage(pod *pods.Replica, amount pods.Amount) int64 {
-	return b.in(pod.Total(b.Resource, amount))
+	return b.countAmount(pod.Total(b.Resource, amount))
 }
 
 // extraUsage returns how much more of the budget some replicas would take if each had its Wanted size, and if those that isRaised selects
 // had at least the given amount. A nil isRaised selects all.
-func (b *Budget) growth(replicas []*pods.Replica, amount pods.Amount, isRaised func(*pods.Replica) bool) (more int64) {
+func (b *Budget) extraUsage(replicas []*pods.Replica, amount pods.Amount, isRaised func(*pods.Replica) bool) (more int64) {
 	for _, pod := range replicas {
 		if !b.covers(pod) {
 			continue

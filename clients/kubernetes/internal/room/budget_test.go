@@ -38,7 +38,7 @@ func TestQuotaCountsOnlyThePodsInItsScope(t *testing.T) {
 			test.pod(s.db.Replicas[0].Pod)
 			requirement := corev1.ScopedResourceSelectorRequirement{ScopeName: test.scope, Operator: test.operator, Values: test.values}
 			s.addQuota(500, 1000).Spec.ScopeSelector = &corev1.ScopeSelector{MatchExpressions: []corev1.ScopedResourceSelectorRequirement{requirement}}
-			require.Equal(t, test.counts, s.findFull(2000, room.Absent{}) != nil)
+			require.Equal(t, test.counts, s.findFull(2000, room.AbsentReplicas{}) != nil)
 			require.Equal(t, test.counts, room.NewLedger(s.Inventory, s.db).FindExceededQuota(s.db.Replicas[0]) != "")
 		})
 	}
@@ -57,7 +57,7 @@ func TestPodThatHasFinishedTakesNoRoom(t *testing.T) {
 func TestPodThatItsWorkloadHasJustLostTakesNoRoomFromItsSiblings(t *testing.T) {
 	s := newSite()
 	s.addPod("shop", 3000, func(pod *corev1.Pod) { pod.OwnerReferences = s.db.Replicas[0].OwnerReferences }) // The watch still has it.
-	require.Nil(t, s.findFull(4000, room.Absent{}))
+	require.Nil(t, s.findFull(4000, room.AbsentReplicas{}))
 }
 
 func TestOccupantsAreThePodsThatRequestAResourceOfTheSameNode(t *testing.T) {

@@ -63,14 +63,14 @@ func newLedger(inventory Inventory, own *pods.Set) *Ledger {
 }
 
 // usedByNeighbours returns how much of a budget the pods of other workloads take.
-func (l *Ledger) booked(b *Budget) (amount int64) {
+func (l *Ledger) usedByNeighbours(b *Budget) (amount int64) {
 	candidates := l.onNode[b.id.node]
 	if b.isQuota() {
 		candidates = l.inventory.Neighbours
 	}
 	for _, pod := range candidates {
 		if !b.isQuota() || (pod.Namespace == b.id.namespace && isInScope(b.scope, pod.class)) {
-			amount += b.of(pod.size)
+			amount += b.countSize(pod.size)
 		}
 	}
 	return amount
@@ -102,7 +102,7 @@ func (l *Ledger) heldByTerminating(b *Budget) (amount int64) {
 			continue
 		}
 		if terminating := NeighbourOf(pod); terminating != nil {
-			amount += b.of(terminating.size)
+			amount += b.countSize(terminating.size)
 		}
 	}
 	return amount
@@ -113,9 +113,9 @@ func (l *Ledger) freeNow(budgets []*Budget) []int64 {
 	free, own := make([]int64, len(budgets)), l.ownRequests()
 	for i, b := range budgets {
 		if b.isQuota() {
-			free[i] = b.hard - l.usedOfQuota(b) - l.leftByDeparted(b) - l.refusedByKubelets(b)
+			free[i] = b.hard - l.usedOfQuota(b) - l.reservedForDeparted(b) - l.refusedByKubelets(b)
 		} else {
-			free[i] = b.hard - l.booked(b) - b.of(own[b.id.node]) - l.keptOn(b.id.node, b.Resource, "")
+			free[i] = b.hard - l.usedByNeighbours(b) - b.countSize(own[b.id.node]) - l.keptOn(b.id.node, b.Resource, "")
 		}
 	}
 	return free
@@ -131,20 +131,20 @@ func (l *Ledger) usedOfQuota(b *Budget) int64 {
 	var own int64
 	for _, replica := range l.own.Replicas {
 		if pod := NeighbourOf(replica.Pod); pod != nil && isInScope(b.scope, pod.class) {
-			own += b.of(pod.size)
+			own += b.countSize(pod.size)
 		}
 	}
-	if b.counted >= own {
-		return b.counted
+	if b.reportedUsage >= own {
+		return b.reportedUsage
 	}
-	return own + l.booked(b)
+	return own + l.usedByNeighbours(b)
 }
 
 // refusedByKubelets returns how much more of a quota the service's replicas ask for in resizes that their kubelets call infeasible. The
 // quota's status does not count those, so the agent would give out the same room again and again.
 func (l *Ledger) refusedByKubelets(b *Budget) (amount int64) {
 	for _, pod := range l.own.Replicas {
-		if obstacle := pod.Obstacle(); obstacle != nil && obstacle.Reason == corev1.PodReasonInfeasible {
+		if obstacle := pod.ResizeObstacle(); obstacle != nil && obstacle.Reason == corev1.PodReasonInfeasible {
 			amount += max(0, b.usage(pod, pod.Size[b.Resource])-b.usage(pod, pod.Granted[b.Resource]))
 		}
 	}
@@ -153,10 +153,10 @@ func (l *Ledger) refusedByKubelets(b *Budget) (amount int64) {
 
 // reservedForDeparted returns the part of a quota that just deleted pods of other workloads have freed. Their successors are about to take
 // it again.
-func (l *Ledger) leftByDeparted(b *Budget) (amount int64) {
+func (l *Ledger) reservedForDeparted(b *Budget) (amount int64) {
 	for _, pod := range l.inventory.Departed {
 		if isInScope(b.scope, pod.class) {
-			amount += b.of(pod.size)
+			amount += b.countSize(pod.size)
 		}
 	}
 	return amount
@@ -199,11 +199,11 @@ func (l *Ledger) lacksMemory(node string, amount int64) bool {
 	b := budgetOfNode(l.nodeNamed(node), pods.Memory)
 	free := b.hard
 	if l.own != nil {
-		free -= b.of(l.ownRequests()[node])
+		free -= b.countSize(l.ownRequests()[node])
 	}
 	for _, pod := range l.onNode[node] {
 		if !pod.isTerminating {
-			free -= b.of(pod.size)
+			free -= b.countSize(pod.size)
 		}
 	}
 	return b.hard > 0 && free < amount
@@ -329,7 +329,7 @@ type Shortage struct {
 
 // ShortageOf parses the kubelet's message for a pod whose resize is blocked.
 func ShortageOf(pod *pods.Replica) Shortage {
-	match := shortageMessage.FindStringSubmatch(pod.Obstacle().Message)
+	match := shortageMessage.FindStringSubmatch(pod.ResizeObstacle().Message)
 	if match == nil {
 		return Shortage{}
 	}
@@ -354,6 +354,6 @@ var fixedMemoryMessage = regexp.MustCompile(`\bswap\b|Memory Manager`)
 
 // RefusesOnlyMemory reports whether the kubelet of a pod has refused a resize, but would still resize its CPU.
 func RefusesOnlyMemory(pod *pods.Replica) bool {
-	obstacle := pod.Obstacle()
+	obstacle := pod.ResizeObstacle()
 	return obstacle != nil && fixedMemoryMessage.MatchString(obstacle.Message)
 }

@@ -68,7 +68,7 @@ func (s *site) addQuota(hard, counted int64) *corev1.ResourceQuota {
 }
 
 // findFull returns the budget that keeps db from a request, or nil.
-func (s *site) findFull(millis int64, missing room.Absent) *room.Budget {
+func (s *site) findFull(millis int64, missing room.AbsentReplicas) *room.Budget {
 	pod := s.db.Replicas[0]
 	raise := room.Raise{Resource: pods.CPU, From: pod.Size[pods.CPU], To: pods.Amount{Request: millis}}
 	account := room.NewLedger(s.Inventory, s.db).Account(pod)
@@ -87,7 +87,7 @@ func TestRaiseGetsWhatIsFree(t *testing.T) {
 	const node, quota = "node a", "ResourceQuota team"
 	for name, test := range map[string]struct {
 		change  func(*site)
-		missing room.Absent
+		missing room.AbsentReplicas
 		most    int64
 		full    string
 	}{
@@ -111,7 +111,7 @@ func TestRaiseGetsWhatIsFree(t *testing.T) {
 			s.addQuota(3000, 1800).Spec.Scopes = []corev1.ResourceQuotaScope{corev1.ResourceQuotaScopeTerminating}
 		}, most: 4000, full: node},
 		"after the missing replicas that can start": {
-			change: func(s *site) { s.addQuota(3500, 1000) }, missing: room.Absent{Count: 5, Size: cpu(1000)}, most: 1500, full: quota,
+			change: func(s *site) { s.addQuota(3500, 1000) }, missing: room.AbsentReplicas{Count: 5, Size: cpu(1000)}, most: 1500, full: quota,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -138,7 +138,7 @@ func TestSuccessorGetsTheRoomOfItsPredecessor(t *testing.T) {
 
 	s.Nodes[0].Spec.Unschedulable = true
 	require.Nil(t, s.placer().FindNode(cpu(1), anyNode))
-	require.NotEmpty(t, s.placer().WhyNoReturn(cpu(1)))
+	require.NotEmpty(t, s.placer().WhyNotOwnNode(cpu(1)))
 }
 
 func TestWaitingPodIsARivalIfItFitsIntoTheRoomThatWouldBeLeft(t *testing.T) {
@@ -150,7 +150,7 @@ func TestWaitingPodIsARivalIfItFitsIntoTheRoomThatWouldBeLeft(t *testing.T) {
 		s := newSite()
 		s.addPod("search", 2500)
 		s.addPod("search", millis, waiting)
-		require.Equal(t, isRival, s.placer().WhyNoReturn(cpu(1)) != "", "%dm", millis)
+		require.Equal(t, isRival, s.placer().WhyNotOwnNode(cpu(1)) != "", "%dm", millis)
 	}
 }
 

@@ -23,7 +23,7 @@ import (
 const (
 	// pauseDuration is how long lending stays paused in a place after its last claim. Without a pause, a new loan would be in the way of
 	// each pod of a rollout.
-	restTime = 10 * time.Minute
+	pauseDuration = 10 * time.Minute
 	// minWaiting is how long a pod has to wait for a node until that counts as a claim. In a rollout, another pod often leaves by then.
 	minWaiting = 5 * time.Second
 	// trialTime is how long lending is paused on a node to see whether a waiting pod is scheduled there. The kubelet has to apply the
@@ -77,14 +77,14 @@ func (l Loan) places() (places []Place) {
 type Cluster struct {
 	Inventory
 
-	Stakes []Stake
+	Commitments []Commitments
 	// FailedCreates are the Events by which controllers say that a pod was refused, in the namespaces that have loans.
 	FailedCreates []corev1.Event
 }
 
 // LoanPauses lists the places where lending is paused, so that no pod may have a loan there. It is immutable, and nil means that nothing is
 // paused. It is kept only in memory: after a restart of the agent, some loans are at worst made and returned once more.
-type Rests struct {
+type LoanPauses struct {
 	until  map[Place]time.Time
 	trials map[trial]time.Time // when each began
 }
@@ -97,9 +97,9 @@ type trial struct {
 }
 
 // FindPausedPlace returns a place in which the loan takes room although lending is paused there, and whether there is one.
-func (r *Rests) Forbid(loan Loan) (Place, bool) {
+func (r *LoanPauses) FindPausedPlace(loan Loan) (Place, bool) {
 	for _, place := range loan.places() {
-		if r.Has(place) {
+		if r.IsPaused(place) {
 			return place, true
 		}
 	}
@@ -107,15 +107,15 @@ func (r *Rests) Forbid(loan Loan) (Place, bool) {
 }
 
 // IsPaused reports whether lending is paused in a place.
-func (r *Rests) Has(place Place) bool { return r != nil && !r.until[place].IsZero() }
+func (r *LoanPauses) IsPaused(place Place) bool { return r != nil && !r.until[place].IsZero() }
 
 // IsEmpty reports whether lending is paused nowhere.
-func (r *Rests) IsEmpty() bool { return r == nil || len(r.until) == 0 }
+func (r *LoanPauses) IsEmpty() bool { return r == nil || len(r.until) == 0 }
 
 // Renewed returns the pauses that apply now. It drops those that have expired, and starts or extends one for each claim in a place that has
 // loans or is paused already.
-func (r *Rests) Renewed(cluster *Cluster, now time.Time) *Rests {
-	next := &Rests{until: map[Place]time.Time{}, trials: map[trial]time.Time{}}
+func (r *LoanPauses) Renewed(cluster *Cluster, now time.Time) *LoanPauses {
+	next := &LoanPauses{until: map[Place]time.Time{}, trials: map[trial]time.Time{}}
 	if r != nil {
 		maps.Copy(next.until, r.until)
 		maps.Copy(next.trials, r.trials)
@@ -125,7 +125,7 @@ func (r *Rests) Renewed(cluster *Cluster, now time.Time) *Rests {
 
 	var loans []Loan
 	claims := findRefusals(cluster.FailedCreates, now)
-	for _, commitments := range cluster.Stakes {
+	for _, commitments := range cluster.Commitments {
 		loans, claims = append(loans, commitments.Loans...), append(claims, commitments.Claims...)
 	}
 	lent, borrowers := map[Place]int64{}, map[types.UID]bool{}
@@ -142,8 +142,8 @@ func (r *Rests) Renewed(cluster *Cluster, now time.Time) *Rests {
 		}
 	}
 	for _, place := range claims {
-		if _, hasLoans := lent[place]; hasLoans || next.Has(place) {
-			next.until[place] = now.Add(restTime)
+		if _, hasLoans := lent[place]; hasLoans || next.IsPaused(place) {
+			next.until[place] = now.Add(pauseDuration)
 		}
 	}
 	next.makeRoomForWaitingPods(cluster, lent, now)
@@ -176,7 +176,7 @@ func findRefusals(events []corev1.Event, now time.Time) (places []Place) {
 
 // makeRoomForWaitingPods pauses lending on one node for each controller whose pod waits for CPU, and would fit there without the loans. The
 // agent does not know all of the scheduler's rules. So it tries one node, and lends there again if the pod is not scheduled there.
-func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, now time.Time) {
+func (r *LoanPauses) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, now time.Time) {
 	ledger, isTrying := newLedger(cluster.Inventory, nil), map[types.UID]bool{}
 	for t, began := range r.trials {
 		if now.Sub(began) > trialTime {
@@ -184,7 +184,7 @@ func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, n
 		}
 		isTrying[t.controller] = true
 		if slices.ContainsFunc(ledger.onNode[t.node], func(pod *Neighbour) bool { return cmp.Or(pod.controller, pod.UID) == t.controller }) {
-			r.until[Place{Node: t.node}] = now.Add(restTime) // The pod was scheduled on the node.
+			r.until[Place{Node: t.node}] = now.Add(pauseDuration) // The pod was scheduled on the node.
 		}
 	}
 	nodesWithLoans := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(node corev1.Node) bool { return lent[Place{Node: node.Name}] == 0 })
@@ -199,7 +199,7 @@ func (r *Rests) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, n
 		for i := range nodesWithLoans {
 			node := &nodesWithLoans[i]
 			place, t := Place{Node: node.Name}, trial{controller, node.Name}
-			if r.Has(place) || !r.trials[t].IsZero() || !takesPod(node) {
+			if r.IsPaused(place) || !r.trials[t].IsZero() || !takesPod(node) {
 				continue
 			}
 			if ledger.lacksOnlyLentCPU(pod, node, lent[place]) {

@@ -34,8 +34,8 @@ type Placer struct {
 	nodes    []*corev1.Node          // those that the pod's node affinity, tolerations and volumes allow now
 	siblings map[string][]*Neighbour // by node: the workload's other pods, also those that are terminating
 	// excludedDomains has the topology domains that an anti-affinity forbids for the pod, by node label and value.
-	barred map[string]map[string]bool
-	rivals []rival
+	excludedDomains map[string]map[string]bool
+	competitors     []competitor
 	// spreads has the pod's required spread constraints, with how many other pods each domain has.
 	spreads []spread
 }
@@ -47,7 +47,7 @@ type spread struct {
 }
 
 // competitor is a pod without a node, which may take free capacity before the new pod does.
-type rival struct {
+type competitor struct {
 	*Neighbour
 
 	mayRunOn func(*corev1.Node) bool
@@ -57,7 +57,7 @@ type rival struct {
 // Placer returns the Placer for a pod. If the pod has a node, the answers are about its successor, at a time when the pod has left that
 // node.
 func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool) *Placer {
-	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, barred: map[string]map[string]bool{}}
+	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, excludedDomains: map[string]map[string]bool{}}
 	for _, sibling := range l.own.All {
 		if other := NeighbourOf(sibling); other != nil && other.UID != pod.UID {
 			p.siblings[other.Node] = append(p.siblings[other.Node], other)
@@ -65,7 +65,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	}
 	for _, other := range p.podsOn("") {
 		if other.waiting != nil {
-			p.rivals = append(p.rivals, rival{other, schedulingFilter(other.waiting.placement), l.leastSizeOf(other)})
+			p.competitors = append(p.competitors, competitor{other, schedulingFilter(other.waiting.placement), l.leastSizeOf(other)})
 		}
 	}
 	// An operator may have changed a label of the pod, such as its role. The successor starts with the template's labels.
@@ -75,9 +75,9 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	for i := range l.inventory.Nodes {
 		node := &l.inventory.Nodes[i]
 		for _, other := range p.podsOn(node.Name) {
-			p.bar(node, keysBetween(p.self, other))
-			p.bar(node, keysBetween(other, p.self))
-			p.bar(node, keysBetween(other, &relabelled))
+			p.excludeDomains(node, antiAffinityKeys(p.self, other))
+			p.excludeDomains(node, antiAffinityKeys(other, p.self))
+			p.excludeDomains(node, antiAffinityKeys(other, &relabelled))
 		}
 		if takesPod(node) && hasFeatures(node) && reachesVolumes(node) {
 			p.nodes = append(p.nodes, node)
@@ -92,7 +92,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 }
 
 // antiAffinityKeys returns the topology keys of those anti-affinity terms of a pod that match another pod.
-func keysBetween(pod, other *Neighbour) (keys []string) {
+func antiAffinityKeys(pod, other *Neighbour) (keys []string) {
 	for i := range pod.antiAffinity {
 		if term := &pod.antiAffinity[i]; pod.selects(term, other) {
 			keys = append(keys, term.TopologyKey)
@@ -102,13 +102,13 @@ func keysBetween(pod, other *Neighbour) (keys []string) {
 }
 
 // excludeDomains forbids all nodes that have the same value as this node for one of the topology keys.
-func (p *Placer) bar(node *corev1.Node, keys []string) {
+func (p *Placer) excludeDomains(node *corev1.Node, keys []string) {
 	for _, key := range keys {
 		if value, ok := node.Labels[key]; ok {
-			if p.barred[key] == nil {
-				p.barred[key] = map[string]bool{}
+			if p.excludedDomains[key] == nil {
+				p.excludedDomains[key] = map[string]bool{}
 			}
-			p.barred[key][value] = true
+			p.excludedDomains[key][value] = true
 		}
 	}
 }
@@ -119,7 +119,7 @@ func (p *Placer) podsOn(node string) []*Neighbour {
 
 // countOn returns how many new pods of a size fit on a node.
 func (p *Placer) countOn(node *corev1.Node, size pods.Size) int64 {
-	for key, values := range p.barred {
+	for key, values := range p.excludedDomains {
 		if values[node.Labels[key]] {
 			return 0
 		}
@@ -127,7 +127,7 @@ func (p *Placer) countOn(node *corev1.Node, size pods.Size) int64 {
 	others := p.podsOn(node.Name)
 	count, free := p.self.countCopiesOn(node, others), freeBeside(node, others)
 	if !free.IsBelow(size) {
-		free = p.withoutClaims(node, others, free)
+		free = p.subtractReserved(node, others, free)
 	}
 	for _, r := range pods.Resources {
 		if size[r].Request > 0 {
@@ -140,12 +140,12 @@ func (p *Placer) countOn(node *corev1.Node, size pods.Size) int64 {
 // subtractReserved returns what is left of a node's free capacity after the room that is kept for the evicted pods of other workloads, and
 // after the competitors. Nobody knows which node a competitor will get, so it counts on each node that could take it. The argument beside
 // has the pods that are on the node.
-func (p *Placer) withoutClaims(node *corev1.Node, beside []*Neighbour, free pods.Size) pods.Size {
+func (p *Placer) subtractReserved(node *corev1.Node, beside []*Neighbour, free pods.Size) pods.Size {
 	left := free
 	for _, r := range pods.Resources {
 		left[r].Request -= p.ledger.keptOn(node.Name, r, workloadOwner(p.ledger.own.Workload))
 	}
-	for _, other := range p.rivals {
+	for _, other := range p.competitors {
 		size := other.size
 		if free.IsBelow(size) {
 			size = other.least
@@ -230,14 +230,14 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 	if p.UnknownConstraint() != "" && !p.FitsWhereverSmallerDoes(count, smaller, size) {
 		return false
 	}
-	selfAntiAffinity := keysBetween(p.self, p.self)
+	selfAntiAffinity := antiAffinityKeys(p.self, p.self)
 	if len(selfAntiAffinity) > 0 {
 		count += int64(len(p.siblings[""])) // Each replica that has no node yet needs a whole topology domain too.
 	} else {
 		// After a scale-out, many replicas wait for the scheduler. As competitors they would count on every node, although each takes only
 		// one place. So they are counted as additional new pods instead.
-		others := p.withoutSiblingRivals(size)
-		p, count = others, count+int64(len(p.rivals)-len(others.rivals))
+		others := p.withoutCompetingSiblings(size)
+		p, count = others, count+int64(len(p.competitors)-len(others.competitors))
 	}
 	domains := map[string]int64{}
 	for _, node := range p.nodes {
@@ -256,13 +256,13 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 
 // withoutCompetingSiblings returns a copy of the Placer without those competitors that belong to the same workload, are no larger than
 // size, and may run on one of the pod's nodes.
-func (p *Placer) withoutSiblingRivals(size pods.Size) *Placer {
+func (p *Placer) withoutCompetingSiblings(size pods.Size) *Placer {
 	isSibling := map[*Neighbour]bool{}
 	for _, sibling := range p.siblings[""] {
 		isSibling[sibling] = true
 	}
 	others := *p
-	others.rivals = slices.DeleteFunc(slices.Clone(p.rivals), func(other rival) bool {
+	others.competitors = slices.DeleteFunc(slices.Clone(p.competitors), func(other competitor) bool {
 		return isSibling[other.Neighbour] && !size.IsBelow(other.size) && slices.ContainsFunc(p.nodes, other.mayRunOn)
 	})
 	return &others
@@ -290,29 +290,29 @@ func (p *Placer) WouldPreempt(size pods.Size) bool {
 
 // SuccessorFitsBesidePod reports whether the pod's node is certain to take the successor while the pod is still there. The successor then
 // does not depend on the room that the pod frees, which another waiting pod could take first.
-func (p *Placer) FitsBesideItself(size pods.Size) bool {
-	mayShareNode := len(keysBetween(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
+func (p *Placer) SuccessorFitsBesidePod(size pods.Size) bool {
+	mayShareNode := len(antiAffinityKeys(p.self, p.self)) == 0 && len(p.spreads) == 0 && len(p.self.otherRequests) == 0
 	if !mayShareNode || p.ownNode() == nil || !p.ledger.inventory.SeesAllPods {
 		return false
 	}
 	both := *p
 	both.siblings = maps.Clone(p.siblings)
 	both.siblings[p.self.Node] = append(slices.Clone(p.siblings[p.self.Node]), p.self)
-	return both.WhyNoReturn(size) == ""
+	return both.WhyNotOwnNode(size) == ""
 }
 
 // WouldPreemptBesidePod is WouldPreempt for the moment in which the successor exists while the pod still has its node. No other pod has
 // left by then. So a node is ruled out if it has a pod that the successor's anti-affinity avoids, and whose priority is too high to be
 // preempted.
-func (p *Placer) WouldPreemptBesideItself(size pods.Size) bool {
-	if p.FitsBesideItself(size) {
+func (p *Placer) WouldPreemptBesidePod(size pods.Size) bool {
+	if p.SuccessorFitsBesidePod(size) {
 		return false // The successor gets a node at once.
 	}
 	mayRunOn := nodeFilter(p.pod)
 	return p.wouldPreemptOn(size, func(node *corev1.Node) bool {
 		repels := func(peer *Neighbour) bool {
 			isOfNode := func(key string) bool { return node.Labels[key] != "" }
-			return peer.priority >= p.self.priority && slices.ContainsFunc(keysBetween(p.self, peer), isOfNode)
+			return peer.priority >= p.self.priority && slices.ContainsFunc(antiAffinityKeys(p.self, peer), isOfNode)
 		}
 		if node.Name == p.self.Node && repels(p.self) {
 			return false
@@ -354,7 +354,7 @@ func (p *Placer) ownNode() *corev1.Node {
 }
 
 // WhyNotOwnNode says why a successor of a size might not be scheduled on the pod's node. It returns "" if nothing is known against that.
-func (p *Placer) WhyNoReturn(size pods.Size) string {
+func (p *Placer) WhyNotOwnNode(size pods.Size) string {
 	node := p.ownNode()
 	if node == nil {
 		return "" // The agent may not read nodes, as with the RBAC rules of early releases.
@@ -374,7 +374,7 @@ func (p *Placer) WhyNoReturn(size pods.Size) string {
 // MakesRoomFor reports whether a waiting pod would fit on this pod's node once this pod has left, even if all other waiting pods came
 // first.
 func (p *Placer) MakesRoomFor(waiting types.UID) bool {
-	node, i := p.ownNode(), slices.IndexFunc(p.rivals, func(other rival) bool { return other.UID == waiting })
+	node, i := p.ownNode(), slices.IndexFunc(p.competitors, func(other competitor) bool { return other.UID == waiting })
 	if i < 0 || !slices.Contains(p.nodes, node) {
 		return false
 	}
@@ -383,8 +383,8 @@ func (p *Placer) MakesRoomFor(waiting types.UID) bool {
 	}
 	others := p.podsOn(node.Name)
 	free := freeBeside(node, others)
-	left := p.withoutClaims(node, others, free)
-	return p.rivals[i].mayRunOn(node) && !free.IsBelow(p.rivals[i].size) && min(left[pods.CPU].Request, left[pods.Memory].Request) >= 0
+	left := p.subtractReserved(node, others, free)
+	return p.competitors[i].mayRunOn(node) && !free.IsBelow(p.competitors[i].size) && min(left[pods.CPU].Request, left[pods.Memory].Request) >= 0
 }
 
 // keepsAffinityOn reports whether a new pod on a node would satisfy its required affinity to other pods. The running pod proves nothing:

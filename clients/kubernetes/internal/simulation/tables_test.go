@@ -38,7 +38,7 @@ type serviceRows struct {
 	slots   map[int64]slotRows // by their start
 
 	signals, nearLimit          []recommender.Signal
-	trouble                     []recommender.Trouble
+	trouble                     []recommender.Incident
 	settings                    []recommender.Setting
 	signalArrival, surgeArrival time.Time
 }
@@ -132,11 +132,11 @@ func (r *serviceRows) addSignal(metric model.Metric, sample model.Sample) {
 	signal := recommender.Signal{Time: sample.Time, Kill: metric.Name == model.MetricMemoryKill, MemoryBytes: int64(sample.Value)}
 	switch {
 	case metric.IsSurge():
-		r.trouble = append(r.trouble, recommender.Trouble{Kind: *metric.Trouble, Time: sample.Time, CPUMillis: int64(math.Round(1000 * sample.Value))})
+		r.trouble = append(r.trouble, recommender.Incident{Kind: *metric.Incident, Time: sample.Time, CPUMillis: int64(math.Round(1000 * sample.Value))})
 		r.surgeArrival = time.Now()
 		return
-	case metric.Trouble != nil:
-		r.trouble = append(r.trouble, recommender.Trouble{Kind: *metric.Trouble, Time: sample.Time, Replica: sample.Replica})
+	case metric.Incident != nil:
+		r.trouble = append(r.trouble, recommender.Incident{Kind: *metric.Incident, Time: sample.Time, Replica: sample.Replica})
 	case metric.Name == model.MetricMemoryNearLimit:
 		r.nearLimit = append(r.nearLimit, signal)
 	default:
@@ -200,7 +200,7 @@ func (t *tables) Histories(ctx context.Context, services []string, now time.Time
 		}
 		byTime := func(a, b recommender.Signal) int { return a.Time.Compare(b.Time) }
 		h.Signals, h.NearLimit = slices.SortedStableFunc(slices.Values(rows.signals), byTime), slices.SortedStableFunc(slices.Values(rows.nearLimit), byTime)
-		h.Trouble = slices.SortedStableFunc(slices.Values(rows.trouble), func(a, b recommender.Trouble) int { return a.Time.Compare(b.Time) })
+		h.Incidents = slices.SortedStableFunc(slices.Values(rows.trouble), func(a, b recommender.Incident) int { return a.Time.Compare(b.Time) })
 		h.Settings = slices.Clone(rows.settings)
 		h.SignalArrival, h.SurgeArrival = rows.signalArrival, rows.surgeArrival
 	}

@@ -11,13 +11,13 @@ import (
 // restarts the container in the same pod and creates no new one, so an OOM-killed pod gets more memory in place. A Job's pod that has a
 // node is never lowered or evicted.
 func (p *planner) stepWithoutReplicas() *Action {
-	if len(p.set.RunsInTrouble) == 0 || !p.looksAfterPods() {
+	if len(p.set.FailingJobPods) == 0 || !p.maintainsPods() {
 		return p.sizeNextPods()
 	}
 	p.requireConstraints() // The caches cannot tell to which CronJob a Job belongs if a person has started it.
 	// A second planner treats the Job pods that need help as if they were the workload's replicas.
 	jobFacts := *p.facts
-	jobFacts.set, jobFacts.pods, jobFacts.cachedLedger, jobFacts.cachedAccount = p.set.OfRunsInTrouble(), nil, nil, nil
+	jobFacts.set, jobFacts.pods, jobFacts.cachedLedger, jobFacts.cachedAccount = p.set.OfFailingJobPods(), nil, nil, nil
 	for _, pod := range jobFacts.set.Replicas {
 		jobFacts.pods = append(jobFacts.pods, newReplica(pod))
 	}
@@ -31,10 +31,10 @@ func (p *planner) stepWithoutReplicas() *Action {
 		}
 	}
 	jobs.starter.watchMissingPods()
-	action := first(jobs.starter.unblockPendingPods, jobs.withdrawer.withdrawBlockedResizes, jobs.resizer.grow,
+	action := firstOf(jobs.starter.unblockPendingPods, jobs.withdrawer.withdrawBlockedResizes, jobs.resizer.grow,
 		jobs.repairer.repairCgroup, p.sizeNextPods)
-	if action != nil || !p.isOpen {
+	if action != nil || !p.hasActiveChange {
 		return action
 	}
-	return first(jobs.repairer.awaitCgroups, jobs.explainer.explainRemainder)
+	return firstOf(jobs.repairer.awaitCgroups, jobs.explainer.explainUnapplied)
 }

@@ -13,32 +13,32 @@ import (
 // signal does not change. This file runs those queries while the signal is being stored, so that the answer comes sooner.
 
 // prefetchLifetime is how soon after a prefetch the evaluation has to begin. A later evaluation reads the usage itself.
-const aheadLifetime = time.Second
+const prefetchLifetime = time.Second
 
 // usagePrefetch is a background read of one service's usage, including its throttling, page cache and CPU peaks.
-type usageAhead struct {
+type usagePrefetch struct {
 	service string
 	began   time.Time
 	done    chan struct{}      // closed when usage is set
 	usage   []recommender.Slot // nil if the service has no usage, or if any read has failed
 }
 
-// ReadAhead starts to prefetch the usage of a service for the next call of Histories, and returns at once.
+// Prefetch starts to prefetch the usage of a service for the next call of Histories, and returns at once.
 //
 // Only one service is prefetched at a time. When many signals arrive together, no core is idle, and their services are read in one batch
 // anyway.
-func (db *DB) ReadAhead(ctx context.Context, service string) {
-	other := db.ahead.Load()
-	if other != nil && time.Since(other.began) < aheadLifetime {
+func (db *DB) Prefetch(ctx context.Context, service string) {
+	other := db.prefetch.Load()
+	if other != nil && time.Since(other.began) < prefetchLifetime {
 		return
 	}
-	prefetch := &usageAhead{service: service, began: time.Now(), done: make(chan struct{})}
-	if !db.ahead.CompareAndSwap(other, prefetch) {
+	prefetch := &usagePrefetch{service: service, began: time.Now(), done: make(chan struct{})}
+	if !db.prefetch.CompareAndSwap(other, prefetch) {
 		return
 	}
 	go func() {
 		defer close(prefetch.done)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*aheadLifetime) // The evaluation outlives the caller.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*prefetchLifetime) // The evaluation outlives the caller.
 		defer cancel()
 		stop := context.AfterFunc(db.lifetime, cancel)
 		defer stop()
@@ -63,15 +63,15 @@ func (db *DB) readWholeUsage(ctx context.Context, service string) []recommender.
 
 // takePrefetch returns the prefetch for an evaluation of the services, or nil if there is no usable one. A prefetch is used at most once,
 // only for its service alone, and only within prefetchLifetime.
-func (db *DB) takeAhead(services []string, now time.Time) *usageAhead {
-	prefetch := db.ahead.Load()
+func (db *DB) takePrefetch(services []string, now time.Time) *usagePrefetch {
+	prefetch := db.prefetch.Load()
 	if prefetch == nil || !slices.Contains(services, prefetch.service) {
 		return nil
 	}
-	if !db.ahead.CompareAndSwap(prefetch, nil) {
+	if !db.prefetch.CompareAndSwap(prefetch, nil) {
 		return nil
 	}
-	if len(services) > 1 || now.Sub(prefetch.began).Abs() >= aheadLifetime {
+	if len(services) > 1 || now.Sub(prefetch.began).Abs() >= prefetchLifetime {
 		return nil
 	}
 	return prefetch
@@ -79,7 +79,7 @@ func (db *DB) takeAhead(services []string, now time.Time) *usageAhead {
 
 // addTo waits for the prefetch, and puts its usage into a history whose other parts have been read. It returns false if the prefetch has no
 // usage, or if the service has discarded input, which the prefetch did not leave out.
-func (p *usageAhead) addTo(h *histories) bool {
+func (p *usagePrefetch) addTo(h *histories) bool {
 	<-p.done
 	if p.usage == nil || len(h.discards) > 0 {
 		return false

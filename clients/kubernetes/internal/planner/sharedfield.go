@@ -41,7 +41,7 @@ func (s *sharedField) members() []*planner {
 
 // checkMayReplacePods refuses if the operator must not replace the pods of a member. A policy may forbid restarting a single replica. For
 // that check, the replicas of other workloads count too if they serve the same shard.
-func (s *sharedField) checkReplaced(member *planner) *Action {
+func (s *sharedField) checkMayReplacePods(member *planner) *Action {
 	var peers int32
 	labels := s.Workload.Resource().Kind.ShardLabels
 	for _, w := range append([]*pods.Workload{s.Workload}, s.requireConstraints().Siblings...) {
@@ -68,14 +68,14 @@ func (s *sharedField) checkReplaced(member *planner) *Action {
 }
 
 // checkMembers returns an obstacle unless all other members allow that the operator replaces their pods.
-func (s *sharedField) checkMembers(f *field) (obstacle *Action) {
+func (s *sharedField) checkMembers(f *sizeField) (obstacle *Action) {
 	for _, m := range s.members()[1:] {
 		obstacle = cmp.Or(obstacle, s.checkMember(f, m))
 	}
 	return obstacle
 }
 
-func (s *sharedField) checkMember(f *field, m *planner) *Action {
+func (s *sharedField) checkMember(f *sizeField, m *planner) *Action {
 	switch shared := fmt.Sprintf("%s also sets the size of the %s", f, m.Workload); {
 	case m.Workload.CheckOwnership() != nil:
 		return refuse("%s, and %v", shared, m.Workload.CheckOwnership())
@@ -85,8 +85,8 @@ func (s *sharedField) checkMember(f *field, m *planner) *Action {
 		return refuse("%s, for which the agent has no recommendation: have it follow that service too", shared)
 	case IsHeld(m.Recommendation):
 		return refuse("%s, whose changes are on hold", shared)
-	case s.checkReplaced(m) != nil:
-		return refuse("%s: %s", shared, s.checkReplaced(m).Reason)
+	case s.checkMayReplacePods(m) != nil:
+		return refuse("%s: %s", shared, s.checkMayReplacePods(m).Reason)
 	default:
 		return nil
 	}
@@ -94,13 +94,13 @@ func (s *sharedField) checkMember(f *field, m *planner) *Action {
 
 // checkMembersStable waits while anything else happens to the pods of any member. For a decrease, it also waits while a member has another
 // size than the one that its recommendation was computed for.
-func (s *sharedField) checkMembersQuiet(f *field, from, to pods.Size) *Action {
+func (s *sharedField) checkMembersStable(f *sizeField, from, to pods.Size) *Action {
 	for _, m := range s.members() {
-		obstacle := m.guard.checkQuiet()
+		obstacle := m.guard.checkNoOtherChange()
 		if from.IsAbove(to) {
-			obstacle = cmp.Or(obstacle, m.guard.checkSteady(), m.podSizer.checkEvaluated(), m.sharedField.checkFieldEvaluated(from, to))
+			obstacle = cmp.Or(obstacle, m.guard.checkPodsStable(), m.podSizer.checkEvaluated(), m.sharedField.checkFieldEvaluated(from, to))
 		} else if !m.allows(restart) {
-			obstacle = cmp.Or(obstacle, m.guard.checkSteady())
+			obstacle = cmp.Or(obstacle, m.guard.checkPodsStable())
 		}
 		if obstacle != nil && m.facts != s.facts {
 			return wait(obstacle.Delay, "the %s shares %s: %s", m.Workload, f, obstacle.Reason)
@@ -130,7 +130,7 @@ func (s *sharedField) givenInPlace(r pods.Resource) (request int64) {
 		request = s.note.Size()[r].Request
 	}
 	for _, pod := range s.pods {
-		if pod.IsOwnResize() {
+		if pod.IsLastResizeByAgent() {
 			request = max(request, pod.Size[r].Request)
 		}
 	}
@@ -139,7 +139,7 @@ func (s *sharedField) givenInPlace(r pods.Resource) (request int64) {
 
 // neededRequest returns the request that the member needs the field to have. A target that is no raise may date from before the field was
 // lowered. Such a target therefore counts only up to the field's request, or up to what the agent has given the member in place.
-func (s *sharedField) needs(r pods.Resource, declared int64) int64 {
+func (s *sharedField) neededRequest(r pods.Resource, declared int64) int64 {
 	switch target := s.target[r].Request; {
 	case target == 0:
 		return declared
@@ -162,7 +162,7 @@ func (s *sharedField) sharedTarget(present pods.Size) (shared pods.Size) {
 			shared[r].Request = present[r].Request
 		}
 		for _, m := range members {
-			shared[r] = shared[r].AtLeast(pods.Amount{Request: m.sharedField.needs(r, present[r].Request), Limit: m.target[r].Limit})
+			shared[r] = shared[r].AtLeast(pods.Amount{Request: m.sharedField.neededRequest(r, present[r].Request), Limit: m.target[r].Limit})
 		}
 	}
 	return shared
@@ -174,7 +174,7 @@ func (s *sharedField) sharedTarget(present pods.Size) (shared pods.Size) {
 // The server's brake limits how many services are scaled down within an hour. The result is usually a refusal, which frees this service's
 // place under the brake for another service. The field is then lowered for all members when the last of them gets a lower target. The
 // result is a wait only if the other member is itself waiting for the brake, because both need their places at the same time.
-func (s *sharedField) explainKept(f *field, shared pods.Size) (obstacle *Action) {
+func (s *sharedField) explainNotLowered(f *sizeField, shared pods.Size) (obstacle *Action) {
 	for _, r := range pods.Resources {
 		switch {
 		case !s.lowers(r):
@@ -189,7 +189,7 @@ func (s *sharedField) explainKept(f *field, shared pods.Size) (obstacle *Action)
 
 // explainNeed returns an obstacle that names another member which still needs this service's current amount of a resource, or nil if no
 // member does.
-func (s *sharedField) explainNeed(f *field, r pods.Resource) (need *Action) {
+func (s *sharedField) explainNeed(f *sizeField, r pods.Resource) (need *Action) {
 	amount := s.current[r].Request
 	for _, m := range s.members()[1:] {
 		if target := m.target[r].Request; target > 0 && target < amount {

@@ -33,16 +33,16 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 		l.pods = append(l.pods, newReplica(pod))
 	}
 	l.readTemporaryCPU(s.Recommendation)
-	l.readAdmission(s.Recommendation)
+	l.findActiveChange(s.Recommendation)
 	l.hideExtraCPU(s.Recommendation)
 	l.roundCPU()
 	l.keepLimitAndRequestEqual()
-	l.offered = l.target
+	l.serverTarget = l.target
 	l.note = l.readNote()
 	l.note = l.recoverGoal()
 	l.missingSince = l.findMissingSince()
 	l.loadKeptRoom()
-	if l.note.Leaving() != nil || len(l.kept) > 0 || len(l.pendingRoom().kept) > 0 {
+	if l.note.UnfinishedEviction() != nil || len(l.keptRoom) > 0 || len(l.pendingRoom().kept) > 0 {
 		l.revisitAfter(BlockedInterval) // An eviction and its kept room also expire, which causes no event.
 	}
 	if s.Workload.IsCustom() && l.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) != nil {
@@ -56,7 +56,7 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 // findActiveChange decides whether the change that has passed the agent's rate limit is still active, that is, whether the newest
 // recommendation has the same target. The change may consist of only the temporary CPU of a recommendation, which is applied before the
 // rest.
-func (l *loader) readAdmission(newest *tidemarkv1.Recommendation) {
+func (l *loader) findActiveChange(newest *tidemarkv1.Recommendation) {
 	if l.Admitted == nil || newest == nil || IsHeld(newest) {
 		return
 	}
@@ -66,8 +66,8 @@ func (l *loader) readAdmission(newest *tidemarkv1.Recommendation) {
 		hasSameCPU = hasSameCPU && l.Admitted.GetTargetLimits().GetCpuMillis() == newest.GetTargetLimits().GetCpuMillis()
 	}
 	isTemporary := l.Admitted.GetLastingCpu() != nil || model.CPULimitChange(l.Admitted) != 0
-	l.temporary.isAlone = isTemporary && !model.Differs(admitted.GetCurrent(), admitted.GetTarget())
-	l.isOpen = hasSameCPU && (l.temporary.isAlone || !model.Differs(admitted.GetTarget(), l.Recommendation.GetTarget()))
+	l.temporary.isOnlyChange = isTemporary && !model.Differs(admitted.GetCurrent(), admitted.GetTarget())
+	l.hasActiveChange = hasSameCPU && (l.temporary.isOnlyChange || !model.Differs(admitted.GetTarget(), l.Recommendation.GetTarget()))
 }
 
 // recoverGoal returns the note with its goal restored, if the goal was lost. A rollback or a person may have removed the note, or the agent
@@ -77,7 +77,7 @@ func (l *loader) recoverGoal() note.Note {
 	n, goal := l.note, l.note.Goal()
 	for _, r := range pods.Resources {
 		hasGoal := goal.Size[r] != pods.Amount{} && goal.Size[r] != l.note.Template()[r]
-		if hasGoal || !l.looksAfterPods() || !l.isSized(r) || l.lowers(r) || l.note.IsRollingOut() {
+		if hasGoal || !l.maintainsPods() || !l.isSized(r) || l.lowers(r) || l.note.IsRollingOut() {
 			continue
 		}
 		if pod := l.findPod(func(pod *replica) bool { return l.showsLostGoal(pod, r) }); pod != nil {
@@ -95,14 +95,14 @@ func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
 	// During a rollout, the amount may come from the pod's own, earlier template. The agent then looks like its author only because it has
 	// taken back extra CPU.
 	mayBeFromOwnTemplate := l.note.IsEdited(r) || (r == pods.CPU && l.set.HasOutdatedPods())
-	isFromAgent := pod.HasOwnAmount(r) && !mayBeFromOwnTemplate
+	isFromAgent := pod.IsAmountFromAgent(r) && !mayBeFromOwnTemplate
 	switch {
 	case amount.Request != l.current[r].Request, !pod.IsGranted():
 		return false
 	case r == pods.Memory && l.wasKilledAt(declared) && amount.Capacity() > declared.Capacity():
 		// The pod has more memory than the template, whose amount was OOM-killed. If the template has changed, that may be a rollback, or a
 		// commit that lowers the memory on purpose. Without a note, only a resize by the agent shows that it is a rollback.
-		return !l.note.IsEdited(r) || (!l.note.IsStored() && pod.HasOwnAmount(r))
+		return !l.note.IsEdited(r) || (!l.note.IsStored() && pod.IsAmountFromAgent(r))
 	case amount.Request < declared.Request:
 		return isFromAgent && l.wasNoteOnlyInMemory()
 	default:
@@ -118,7 +118,7 @@ func (l *loader) hasLostScaleDown(r pods.Resource) bool {
 	if l.set.Declared() == nil || l.set.HasOutdatedPods() || l.note.Size()[r] != declared {
 		return false
 	}
-	isLowered := func(pod *replica) bool { return pod.HasOwnAmount(r) && pod.Size[r].Request < declared.Request }
+	isLowered := func(pod *replica) bool { return pod.IsAmountFromAgent(r) && pod.Size[r].Request < declared.Request }
 	hasTemplate := func(pod *replica) bool { return pod.Size[r].Request == declared.Request }
 	return l.findPod(isLowered) != nil && l.findPod(hasTemplate) != nil
 }
@@ -137,7 +137,7 @@ func (l *loader) readNote() note.Note {
 		return n.RecordReplicas(l.set)
 	}
 	if l.set.Declared() == nil && len(l.pods) > 0 { // A webhook injects the container, so only a pod shows its size without the agent.
-		if pod := l.findPod(func(pod *replica) bool { return l.isShort(pod) && !pod.WasResized() }); pod != nil {
+		if pod := l.findPod(func(pod *replica) bool { return l.isShortOfMemory(pod) && !pod.WasResized() }); pod != nil {
 			// This pod was never resized, so it shows what the injector gives, which may be less than the service has.
 			return n.AssumeTemplate(pod.Size.Requirements())
 		}
@@ -148,19 +148,19 @@ func (l *loader) readNote() note.Note {
 			n = n.RecordEdit(r)
 		}
 	}
-	if pod := l.findPod(l.waitsWithARescue); pod != nil {
+	if pod := l.findPod(l.isPendingWithRaise); pod != nil {
 		// The note was removed after an eviction. The Pending pod can fall back to a smaller size only if the note shows that its memory
 		// came from the agent.
-		n = n.RecordSize(n.Size().With(pods.Memory, pod.Size[pods.Memory]), l.set.Replicas).RecordAhead()
+		n = n.RecordSize(n.Size().With(pods.Memory, pod.Size[pods.Memory]), l.set.Replicas).RecordAheadOfPods()
 		n = n.RecordGoal(note.Goal{Size: pods.Size{pods.Memory: pod.Size[pods.Memory]}})
 	}
 	return n
 }
 
 // isPendingWithRaise reports whether a pod waits for a node with the recommended memory, after an OOM kill at the memory of its template.
-func (l *loader) waitsWithARescue(pod *replica) bool {
+func (l *loader) isPendingWithRaise(pod *replica) bool {
 	memory, declared := pod.Size[pods.Memory], l.note.Template()[pods.Memory]
-	if !l.looksAfterPods() || pod.Unschedulable() == nil || memory.Request <= declared.Request {
+	if !l.maintainsPods() || pod.Unschedulable() == nil || memory.Request <= declared.Request {
 		return false
 	}
 	return l.wasKilledAt(declared) && (memory.Request == l.current[pods.Memory].Request || memory.Request == l.target[pods.Memory].Request)
@@ -184,7 +184,7 @@ func (l *loader) roundCPU() {
 // keepLimitAndRequestEqual makes the request of a memory raise equal to its limit, if the agent has earlier raised a limit without its
 // request only because a node was full. The server sees a limit above the request, and would keep that gap for good.
 func (l *loader) keepLimitAndRequestEqual() {
-	if !l.note.HasLimitAlone() {
+	if !l.note.HasLimitAboveRequest() {
 		return
 	}
 	if target := &l.target[pods.Memory]; l.raises(pods.Memory) {
@@ -241,7 +241,7 @@ func (l *loader) mayHaveLostLoan() bool {
 	if l.set.Declared() == nil || l.set.HasOutdatedPods() { // It is not known with how much CPU the pods have started.
 		return false
 	}
-	return l.findPod(func(pod *replica) bool { return pod.HasOwnAmount(pods.CPU) && pod.CPU.Exceeds(l.declaredCPU()) }) != nil
+	return l.findPod(func(pod *replica) bool { return pod.IsAmountFromAgent(pods.CPU) && pod.CPU.Exceeds(l.declaredCPU()) }) != nil
 }
 
 // declaredCPU returns the CPU in the template. It is empty for a container that is injected.
@@ -290,8 +290,8 @@ func (l *loader) hasTemporaryCPU(pod *replica, lasting pods.Amount) bool {
 		return true
 	case pod.CPU == l.declaredCPU():
 		// The pod has started with the template's CPU, unless the agent has raised it to the same amount for a surge.
-		return pod.HasOwnAmount(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.target)
+		return pod.IsAmountFromAgent(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.target)
 	default:
-		return pod.IsOwnResize()
+		return pod.IsLastResizeByAgent()
 	}
 }

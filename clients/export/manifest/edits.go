@@ -20,7 +20,7 @@ import (
 // production share, the amount is instead added to a patch or to Helm values that only this object gets.
 
 // editSet is one way to make an update: the edits of files that together give a service its size.
-type plan struct {
+type editSet struct {
 	*update
 	object *gitops.Object   // nil for a marked block
 	copies []*gitops.Object // see match
@@ -34,7 +34,7 @@ type plan struct {
 }
 
 // editFinder finds the edits that change a rendered object. It only proposes them: the prover then checks them by rendering again.
-type planner struct {
+type editFinder struct {
 	*trace
 	repository *gitops.Repository
 	problems   []gitops.Problem
@@ -46,7 +46,7 @@ type planner struct {
 }
 
 // insertionPoint is a map in a file to which amounts can be added. The map becomes the part of a rendered object at the path at.
-type home struct {
+type insertionPoint struct {
 	source  *source
 	mapping *yaml.Node
 	at      path
@@ -54,28 +54,28 @@ type home struct {
 
 // editSets returns the ways to make an update, the best first, or why there is none. If only the replicas cannot be written, it returns the
 // ways to write the rest.
-func (f *planner) plans(u *update, o *gitops.Object) ([]plan, *obstacle) {
-	sets, why := f.plansForAll(u, o)
+func (f *editFinder) editSets(u *update, o *gitops.Object) ([]editSet, *obstacle) {
+	sets, why := f.editSetsForAllWrites(u, o)
 	if len(sets) > 0 || u.replicas == nil || len(u.writes) == 0 {
 		return sets, why
 	}
 	without := *u
 	without.skipReplicas()
-	if sets, _ := f.plansForAll(&without, o); len(sets) > 0 {
+	if sets, _ := f.editSetsForAllWrites(&without, o); len(sets) > 0 {
 		return sets, nil
 	}
 	return nil, why
 }
 
 // editSetsForAllWrites returns the edit sets that make all writes of an update. It guesses only if the trace shows no way.
-func (f *planner) plansForAll(u *update, o *gitops.Object) ([]plan, *obstacle) {
-	sets, why := f.tracedPlans(u, o)
+func (f *editFinder) editSetsForAllWrites(u *update, o *gitops.Object) ([]editSet, *obstacle) {
+	sets, why := f.tracedEditSets(u, o)
 	if len(sets) > 0 {
 		return sets, why
 	}
 	choices, blocked := f.trials(u, o)
 	for _, edits := range choices {
-		sets = append(sets, plan{update: u, object: o, edits: edits, isTrial: true})
+		sets = append(sets, editSet{update: u, object: o, edits: edits, isTrial: true})
 	}
 	if o.MadeBy != nil && o.Release == nil {
 		return sets, cmp.Or(why, blocked, notInValues(o.MadeBy))
@@ -85,7 +85,7 @@ func (f *planner) plansForAll(u *update, o *gitops.Object) ([]plan, *obstacle) {
 
 // tracedEditSets returns edit sets that change each amount where it is written. Amounts that are missing, or that cannot be edited there,
 // go into a block or a document that only this object gets. There is one edit set for each such place.
-func (f *planner) tracedPlans(u *update, o *gitops.Object) (sets []plan, why *obstacle) {
+func (f *editFinder) tracedEditSets(u *update, o *gitops.Object) (sets []editSet, why *obstacle) {
 	var (
 		inPlace []edit
 		pending []write
@@ -103,7 +103,7 @@ func (f *planner) tracedPlans(u *update, o *gitops.Object) (sets []plan, why *ob
 			return nil, f.notWritten(o, w.path)
 		}
 		e := edit{s.source, s.mapping, yamledit.Field{Key: s.key, Value: w.value, IsNumber: w.isNumber && s.value().ShortTag() != "!!str"}}
-		blocked := f.checkEdit(u, o, e, f.others(s.landings, u, o, w.value))
+		blocked := f.checkEdit(u, o, e, f.others(s.destinations, u, o, w.value))
 		if blocked == nil {
 			inPlace = append(inPlace, e)
 			continue
@@ -112,7 +112,7 @@ func (f *planner) tracedPlans(u *update, o *gitops.Object) (sets []plan, why *ob
 		why = cmp.Or(why, blocked)
 	}
 	if len(pending) == 0 {
-		return []plan{{update: u, object: o, edits: inPlace}}, nil
+		return []editSet{{update: u, object: o, edits: inPlace}}, nil
 	}
 	moved := ""
 	if why != nil {
@@ -122,7 +122,7 @@ func (f *planner) tracedPlans(u *update, o *gitops.Object) (sets []plan, why *ob
 	if len(choices) > 0 {
 		moved = "" // Overriding a chart's defaults is what values are for, and needs no note.
 	}
-	for _, shared := range f.homes(u, o) {
+	for _, shared := range f.insertionPoints(u, o) {
 		edits, blocked := f.editsIn(shared.point, shared.others, u, o, pending)
 		if edits != nil {
 			choices = append(choices, edits)
@@ -130,15 +130,15 @@ func (f *planner) tracedPlans(u *update, o *gitops.Object) (sets []plan, why *ob
 		why = cmp.Or(why, blocked)
 	}
 	for _, edits := range choices {
-		sets = append(sets, plan{update: u, object: o, edits: slices.Concat(inPlace, edits), moved: moved})
+		sets = append(sets, editSet{update: u, object: o, edits: slices.Concat(inPlace, edits), moved: moved})
 	}
 	return sets, cmp.Or(blockedInValues, why)
 }
 
 // others returns the destinations that would change unintentionally if their site got a value. Those in objects that are not deployed do
 // not count.
-func (f *planner) others(destinations []landing, u *update, o *gitops.Object, value string) []landing {
-	return slices.DeleteFunc(slices.Clone(destinations), func(dest landing) bool {
+func (f *editFinder) others(destinations []destination, u *update, o *gitops.Object, value string) []destination {
+	return slices.DeleteFunc(slices.Clone(destinations), func(dest destination) bool {
 		isIntended := func(w write) bool { return w.value == value && slices.Equal(w.path, dest.path) }
 		if dest.object == o {
 			return slices.ContainsFunc(u.allWrites(), isIntended)
@@ -148,37 +148,37 @@ func (f *planner) others(destinations []landing, u *update, o *gitops.Object, va
 }
 
 // sharedInsertionPoint is an insertion point, with its destinations in other deployed objects.
-type sharedHome struct {
-	point  home
-	others []landing
+type sharedInsertionPoint struct {
+	point  insertionPoint
+	others []destination
 }
 
 // insertionPoints returns the maps to which amounts of an object could be added: first the blocks from which it gets its present amounts,
 // and then all documents that it is made of.
-func (f *planner) homes(u *update, o *gitops.Object) (points []sharedHome) {
-	add := func(point home, destinations []landing) {
-		isKnown := slices.ContainsFunc(points, func(known sharedHome) bool { return known.point.mapping == point.mapping })
+func (f *editFinder) insertionPoints(u *update, o *gitops.Object) (points []sharedInsertionPoint) {
+	add := func(point insertionPoint, destinations []destination) {
+		isKnown := slices.ContainsFunc(points, func(known sharedInsertionPoint) bool { return known.point.mapping == point.mapping })
 		if point.mapping != nil && !isKnown {
-			others := slices.DeleteFunc(slices.Clone(destinations), func(dest landing) bool { return dest.object == o || !f.isDeployed(dest.object) })
-			points = append(points, sharedHome{point, others})
+			others := slices.DeleteFunc(slices.Clone(destinations), func(dest destination) bool { return dest.object == o || !f.isDeployed(dest.object) })
+			points = append(points, sharedInsertionPoint{point, others})
 		}
 	}
 	for _, amount := range amountPaths {
 		if s := f.siteAt(o, u.block.with(amount...)); s != nil {
-			add(home{s.source, s.block, u.block}, s.landings)
-			add(home{s.source, s.list, u.block.with(amount[0])}, s.landings)
+			add(insertionPoint{s.source, s.block, u.block}, s.destinations)
+			add(insertionPoint{s.source, s.list, u.block.with(amount[0])}, s.destinations)
 		}
 	}
 	for _, d := range f.documentsOf(o) {
 		if d.missingKeys == nil {
-			add(home{d.source, d.mapping, nil}, d.landings)
+			add(insertionPoint{d.source, d.mapping, nil}, d.destinations)
 		}
 	}
 	return points
 }
 
 // editsIn returns the edits that make some writes at an insertion point. If both results are nil, that map has no place for them.
-func (f *planner) editsIn(point home, others []landing, u *update, o *gitops.Object, writes []write) (edits []edit, why *obstacle) {
+func (f *editFinder) editsIn(point insertionPoint, others []destination, u *update, o *gitops.Object, writes []write) (edits []edit, why *obstacle) {
 	for _, w := range writes {
 		e, ok := editBelow(point.source, point.mapping, point.at, u.tree, w)
 		if !ok {
@@ -196,9 +196,9 @@ func (f *planner) editsIn(point home, others []landing, u *update, o *gitops.Obj
 }
 
 // checkEdit returns why an edit must not be made, or nil. others are the destinations that the edit would change unintentionally.
-func (f *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landing) *obstacle {
+func (f *editFinder) checkEdit(u *update, o *gitops.Object, e edit, others []destination) *obstacle {
 	file, at := e.source.path, e.source.at(e.line())
-	isOfRelease := func(dest landing) bool {
+	isOfRelease := func(dest destination) bool {
 		return dest.object == o || (o.MadeBy != nil && dest.object.MadeBy == o.MadeBy)
 	}
 	if why := f.checkDefaults(u.entry, o, e.source); why != nil && !slices.ContainsFunc(others, isOfRelease) {
@@ -208,7 +208,7 @@ func (f *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 		if o.MadeBy != nil {
 			others = prefer(others, isOfRelease) // Values of its own would keep the other releases out of it.
 		}
-		return withOwnPatch(at+" "+f.describeSharing(o, others), u, o, slices.Concat(others, f.heirs(u, o))).under(causeShared)
+		return withOwnPatch(at+" "+f.describeSharing(o, others), u, o, slices.Concat(others, f.inheritingDestinations(u, o))).under(causeShared)
 	}
 	for i := range f.problems {
 		if problem := &f.problems[i]; problem.MayInclude(file) {
@@ -248,20 +248,20 @@ func (f *planner) checkEdit(u *update, o *gitops.Object, e edit, others []landin
 
 // inheritingDestinations returns the destinations of an object's amounts in the overlays that include the object's kustomization. A patch
 // in that kustomization would change them too.
-func (f *planner) heirs(u *update, o *gitops.Object) (destinations []landing) {
+func (f *editFinder) inheritingDestinations(u *update, o *gitops.Object) (destinations []destination) {
 	for _, w := range u.allWrites() {
 		if s := f.siteAt(o, w.path); s != nil {
-			destinations = append(destinations, s.landings...)
+			destinations = append(destinations, s.destinations...)
 		}
 	}
-	return slices.DeleteFunc(destinations, func(dest landing) bool {
+	return slices.DeleteFunc(destinations, func(dest destination) bool {
 		return dest.object.Root == o.Root || !dest.object.Root.Reads(o.Root.Kustomization) || !f.isDeployed(dest.object)
 	})
 }
 
 // describeSharing says which other objects or containers get their size from the same place as an object. Several workloads of one release
 // all get the same sentence, so that the text can group them and name the place once.
-func (f *planner) describeSharing(o *gitops.Object, others []landing) string {
+func (f *editFinder) describeSharing(o *gitops.Object, others []destination) string {
 	var names []string
 	areSiblings := o.MadeBy != nil
 	for _, dest := range others {
@@ -279,7 +279,7 @@ func (f *planner) describeSharing(o *gitops.Object, others []landing) string {
 }
 
 // notWritten returns the obstacle of a value that is no plain amount in any file.
-func (f *planner) notWritten(o *gitops.Object, at path) *obstacle {
+func (f *editFinder) notWritten(o *gitops.Object, at path) *obstacle {
 	if s := f.siteAt(o, at); s != nil {
 		return notAnAmount(s.String(), s.value().Value)
 	}
@@ -300,7 +300,7 @@ func notAnAmount(at, text string) *obstacle {
 
 // editSetsFor returns the ways to give a service its size in the block of a match. It returns neither an edit set nor an obstacle if the
 // block has that size already.
-func (f *planner) plansFor(e Entry, c match, options updateOptions) (*update, []plan, *obstacle) {
+func (f *editFinder) editSetsFor(e Entry, c match, options updateOptions) (*update, []editSet, *obstacle) {
 	u, err := newUpdate(e, c.object.Tree, c.block, options)
 	if variable, ok := errors.AsType[notAnAmountError](err); ok {
 		return nil, nil, f.notWritten(c.object, variable.path)
@@ -311,8 +311,8 @@ func (f *planner) plansFor(e Entry, c match, options updateOptions) (*update, []
 	if len(u.allWrites()) == 0 {
 		return u, nil, nil
 	}
-	if len(c.twins) > 0 {
-		u.cautions = append(u.cautions, fmt.Sprintf("only its amounts tell the %s from %s", c.object, listSome(c.twins)))
+	if len(c.ruledOutByAmounts) > 0 {
+		u.cautions = append(u.cautions, fmt.Sprintf("only its amounts tell the %s from %s", c.object, listSome(c.ruledOutByAmounts)))
 	}
 	if isAssumed(c.object) {
 		u.cautions = append(u.cautions, "nothing in the repository installs its chart: check that only this release gets that file of values")
@@ -327,7 +327,7 @@ func (f *planner) plansFor(e Entry, c match, options updateOptions) (*update, []
 		}
 		u.cautions = append(u.cautions, "the size is for each of "+listSome(roots))
 	}
-	sets, why := f.plans(u, c.object)
+	sets, why := f.editSets(u, c.object)
 	for i := range sets {
 		sets[i].copies = c.copies
 	}
@@ -335,7 +335,7 @@ func (f *planner) plansFor(e Entry, c match, options updateOptions) (*update, []
 }
 
 // sitesOf returns the site of each of the four amounts of a block, in the order of amountPaths. It is nil for an amount that no file has.
-func (f *planner) sitesOf(o *gitops.Object, block path) (sites []*site) {
+func (f *editFinder) sitesOf(o *gitops.Object, block path) (sites []*site) {
 	for _, amount := range amountPaths {
 		sites = append(sites, f.siteAt(o, block.with(amount...)))
 	}

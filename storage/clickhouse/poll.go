@@ -20,28 +20,28 @@ type Subject struct {
 	tables []string
 	// maxInterval is the longest time between two reads while the tables show no change. The numbers of rows and bytes do not show
 	// everything, such as a revoked grant.
-	quiet time.Duration
+	maxInterval time.Duration
 	// waitsForReplicas says that the reader first waits for the rows of other ClickHouse replicas. A replica that is behind shows no
 	// change, so on replicated tables the poll is always due.
-	isSynced bool
+	waitsForReplicas bool
 }
 
 // The subjects. All of them count as changed after an outage or a restart of ClickHouse.
 var (
-	SubjectSizes      = Subject{tables: []string{"service_allocations"}, quiet: 5 * time.Minute}
-	SubjectRevisions  = Subject{tables: []string{"service_recommendation_history"}, quiet: 5 * time.Minute}
-	SubjectOverrides  = Subject{tables: []string{overridesTable}, quiet: 5 * time.Minute}
-	SubjectComponents = Subject{tables: []string{"component_reports"}, quiet: time.Minute}
-	SubjectServers    = Subject{tables: []string{serversTable}, quiet: 5 * time.Minute, isSynced: true}
-	SubjectUsage      = Subject{tables: []string{"service_usage"}, quiet: time.Minute} // A view that fails changes no table.
-	SubjectDamage     = Subject{quiet: time.Minute}                                    // ClickHouse finds most broken parts when it starts.
+	SubjectSizes      = Subject{tables: []string{"service_allocations"}, maxInterval: 5 * time.Minute}
+	SubjectRevisions  = Subject{tables: []string{"service_recommendation_history"}, maxInterval: 5 * time.Minute}
+	SubjectOverrides  = Subject{tables: []string{overridesTable}, maxInterval: 5 * time.Minute}
+	SubjectComponents = Subject{tables: []string{"component_reports"}, maxInterval: time.Minute}
+	SubjectServers    = Subject{tables: []string{serversTable}, maxInterval: 5 * time.Minute, waitsForReplicas: true}
+	SubjectUsage      = Subject{tables: []string{"service_usage"}, maxInterval: time.Minute} // A view that fails changes no table.
+	SubjectDamage     = Subject{maxInterval: time.Minute}                                    // ClickHouse finds most broken parts when it starts.
 
-	subjectSignals = Subject{tables: []string{"recommendation_signals"}, quiet: 5 * time.Minute}
+	subjectSignals = Subject{tables: []string{"recommendation_signals"}, maxInterval: 5 * time.Minute}
 )
 
 // tableStatesLifetime is how long the polls of a server share one reading of system.tables. It is a little longer than the default interval
 // of the source of signals. A server in the same process can therefore use that source's readings, and adds no query.
-const sharedFor = 2500 * time.Millisecond
+const tableStatesLifetime = 2500 * time.Millisecond
 
 // Poll tells a loop whether to read its subject again. It is not safe for concurrent use. A nil Poll is always due.
 type Poll struct {
@@ -55,17 +55,17 @@ type Poll struct {
 
 // NewPoll returns a poll that is due at once.
 func (db *DB) NewPoll(subject Subject) *Poll {
-	return &Poll{db: db, subject: subject, maxAge: sharedFor}
+	return &Poll{db: db, subject: subject, maxAge: tableStatesLifetime}
 }
 
 // IsDue reports whether the subject may have changed since IsDue last returned true. In doubt, as during an outage, it returns true.
 func (p *Poll) IsDue(ctx context.Context) bool {
-	if p == nil || (p.subject.isSynced && p.db.canSync()) {
+	if p == nil || (p.subject.waitsForReplicas && p.db.canSync()) {
 		return true
 	}
 	version := p.db.versionOf(ctx, p.subject.tables, p.maxAge)
 	isUnchanged := version != "" && version == p.version
-	if isUnchanged && time.Since(p.read) < p.subject.quiet {
+	if isUnchanged && time.Since(p.read) < p.subject.maxInterval {
 		return false
 	}
 	p.version, p.read = version, time.Now()

@@ -20,10 +20,10 @@ import (
 // are kept. The periods get longer with age; see newIncidentKey.
 
 // maxIncidentGroups is how many groups of each kind of incident are kept for a service. The newest are kept.
-const maxTrouble = 2000
+const maxIncidentGroups = 2000
 
 // isSurgeSQL is the SQL condition that a row reports a shortage of CPU.
-var isSurge = "metric_name IN (" + metricList(model.Metric.IsSurge) + ")"
+var isSurgeSQL = "metric_name IN (" + metricList(model.Metric.IsSurge) + ")"
 
 // metricList returns the names of some of model.Metrics as a list in SQL.
 func metricList(selects func(model.Metric) bool) string {
@@ -36,20 +36,20 @@ func metricList(selects func(model.Metric) bool) string {
 	return quoteTexts(names)
 }
 
-func hasCPUTrouble(h *model.History) bool {
-	return slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool { return t.Kind.IsCPU() })
+func hasCPUIncident(h *model.History) bool {
+	return slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool { return t.Kind.IsCPU() })
 }
 
 // readIncidents reads the crashes, evictions and thrashing from the given time on, and the other incidents of the last 8 days.
 //
 // Of a group of CPU shortages, it keeps the highest and the last. Of any other group, it keeps the first and the last.
-func (db *DB) readTrouble(ctx context.Context, h *histories, services []string, from time.Time) error {
+func (db *DB) readIncidents(ctx context.Context, h *histories, services []string, from time.Time) error {
 	longLived := quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads})
 	q := momentQuery{
 		table: "service_trouble", value: "value", services: services, from: from,
-		where: fmt.Sprintf("metric_name IN (%s) OR ts >= %s", longLived, instant(h.now.Add(-recommender.Window))),
+		where: fmt.Sprintf("metric_name IN (%s) OR ts >= %s", longLived, timeSQL(h.now.Add(-recommender.Window))),
 	}
-	found := make([]troubleGroups, len(services))
+	found := make([]incidentGroups, len(services))
 	err := db.readMoments(ctx, h, q, func(position uint32, m *moment) {
 		if !m.discarded {
 			found[position].add(m, h.now)
@@ -60,31 +60,31 @@ func (db *DB) readTrouble(ctx context.Context, h *histories, services []string, 
 	for i := range found {
 		if len(found[i].groups) > 0 {
 			history := h.history([]byte(services[i]))
-			history.Trouble = append(history.Trouble, found[i].toTrouble(h)...)
+			history.Incidents = append(history.Incidents, found[i].toIncidents(h)...)
 		}
 	}
 	return db.tolerateRead(h, "service_trouble", err)
 }
 
 // incidentGroups collects the incidents of one service while they are read.
-type troubleGroups struct {
-	groups []troubleGroup
-	places map[troubleKey]int // the index of each group in groups
-	pruned int                // how many groups the last pruning has left
+type incidentGroups struct {
+	groups    []incidentGroup
+	positions map[incidentKey]int // the index of each group in groups
+	pruned    int                 // how many groups the last pruning has left
 }
 
 // incidentKey identifies a group: the incidents of one kind in one period. Crashes are grouped by replica too, and thrashing by the memory
 // limit.
-type troubleKey struct {
-	kind           recommender.TroubleKind
+type incidentKey struct {
+	kind           recommender.IncidentKind
 	replica        string // of a crash
 	limit          uint64 // of thrashing
 	length, period int64  // the length of the period in milliseconds, and its number since the start of Unix time
 }
 
 // incidentGroup summarizes the incidents with the same key. Amounts of CPU are in millicores, and times in Unix milliseconds.
-type troubleGroup struct {
-	troubleKey
+type incidentGroup struct {
+	incidentKey
 	first, latest int64   // times; for a shortage of CPU, first is the time of the highest amount
 	highest, last uint64  // amounts
 	reads         float64 // the sum of the disk reads per CPU second, for thrashing
@@ -92,7 +92,7 @@ type troubleGroup struct {
 }
 
 // add adds the incidents that one replica has reported at one time. Of several rows for one metric, the highest value counts.
-func (g *troubleGroups) add(m *moment, now time.Time) {
+func (g *incidentGroups) add(m *moment, now time.Time) {
 	highest := func(metric string) (value float64) {
 		for _, row := range m.rows {
 			if row.metric == metric {
@@ -103,7 +103,7 @@ func (g *troubleGroups) add(m *moment, now time.Time) {
 	}
 	for i, row := range m.rows {
 		described, _ := model.FindMetric(row.metric)
-		if described.Trouble == nil || slices.ContainsFunc(m.rows[:i], func(earlier signalRow) bool { return earlier.metric == row.metric }) {
+		if described.Incident == nil || slices.ContainsFunc(m.rows[:i], func(earlier signalRow) bool { return earlier.metric == row.metric }) {
 			continue
 		}
 		value, reads := highest(row.metric), 0.0
@@ -113,7 +113,7 @@ func (g *troubleGroups) add(m *moment, now time.Time) {
 		if !(value >= 1 && value < maxSignalValue) {
 			continue
 		}
-		key := newTroubleKey(*described.Trouble, m.millis, now)
+		key := newIncidentKey(*described.Incident, m.millis, now)
 		switch row.metric {
 		case model.MetricCrash:
 			key.replica = m.replica
@@ -126,7 +126,7 @@ func (g *troubleGroups) add(m *moment, now time.Time) {
 
 // newIncidentKey returns the key for an incident at a Unix time in milliseconds. The period is a minute within the last hour (two hours for
 // CPU), an hour within the last two days, and a day before that.
-func newTroubleKey(kind recommender.TroubleKind, millis int64, now time.Time) troubleKey {
+func newIncidentKey(kind recommender.IncidentKind, millis int64, now time.Time) incidentKey {
 	length, age := 24*time.Hour, now.Sub(time.UnixMilli(millis))
 	switch {
 	case age < time.Hour, age < 2*time.Hour && kind.IsCPU():
@@ -134,39 +134,39 @@ func newTroubleKey(kind recommender.TroubleKind, millis int64, now time.Time) tr
 	case age < 48*time.Hour:
 		length = time.Hour
 	}
-	return troubleKey{kind: kind, length: length.Milliseconds(), period: millis / length.Milliseconds()}
+	return incidentKey{kind: kind, length: length.Milliseconds(), period: millis / length.Milliseconds()}
 }
 
 // group returns the group with a key, and creates it if necessary.
-func (g *troubleGroups) group(key troubleKey) *troubleGroup {
+func (g *incidentGroups) group(key incidentKey) *incidentGroup {
 	// Each crash may come from a new replica and so start a new group. Prune while reading, or the groups would grow without bound.
-	if len(g.groups) >= 2*max(maxTrouble, g.pruned) || g.places == nil {
+	if len(g.groups) >= 2*max(maxIncidentGroups, g.pruned) || g.positions == nil {
 		g.prune()
 	}
-	position, ok := g.places[key]
+	position, ok := g.positions[key]
 	if !ok {
-		position, g.places[key] = len(g.groups), len(g.groups)
-		g.groups = append(g.groups, troubleGroup{troubleKey: key})
+		position, g.positions[key] = len(g.groups), len(g.groups)
+		g.groups = append(g.groups, incidentGroup{incidentKey: key})
 	}
 	return &g.groups[position]
 }
 
 // prune keeps the newest groups of each kind.
-func (g *troubleGroups) prune() {
-	slices.SortStableFunc(g.groups, func(a, b troubleGroup) int { return cmp.Compare(b.latest, a.latest) })
-	counts := map[recommender.TroubleKind]int{}
-	g.groups = slices.DeleteFunc(g.groups, func(group troubleGroup) bool {
+func (g *incidentGroups) prune() {
+	slices.SortStableFunc(g.groups, func(a, b incidentGroup) int { return cmp.Compare(b.latest, a.latest) })
+	counts := map[recommender.IncidentKind]int{}
+	g.groups = slices.DeleteFunc(g.groups, func(group incidentGroup) bool {
 		counts[group.kind]++
-		return counts[group.kind] > maxTrouble
+		return counts[group.kind] > maxIncidentGroups
 	})
-	g.places, g.pruned = map[troubleKey]int{}, len(g.groups)
+	g.positions, g.pruned = map[incidentKey]int{}, len(g.groups)
 	for i, group := range g.groups {
-		g.places[group.troubleKey] = i
+		g.positions[group.incidentKey] = i
 	}
 }
 
 // add adds an incident to the group. Incidents must be added in the order of their times.
-func (g *troubleGroup) add(millis int64, amount uint64, reads float64) {
+func (g *incidentGroup) add(millis int64, amount uint64, reads float64) {
 	if g.count == 0 || g.kind.IsCPU() && amount >= g.highest {
 		g.first = millis
 	}
@@ -177,19 +177,19 @@ func (g *troubleGroup) add(millis int64, amount uint64, reads float64) {
 }
 
 // toIncidents returns one or two incidents for each group.
-func (g *troubleGroups) toTrouble(h *histories) (all []recommender.Trouble) {
+func (g *incidentGroups) toIncidents(h *histories) (all []recommender.Incident) {
 	g.prune()
 	for _, group := range g.groups {
-		incident := recommender.Trouble{Kind: group.kind, Replica: model.ValidText(group.replica, model.MaxNameLength), ReadsPerCPUSecond: group.reads / float64(group.count)}
+		incident := recommender.Incident{Kind: group.kind, Replica: model.ValidText(group.replica, model.MaxNameLength), ReadsPerCPUSecond: group.reads / float64(group.count)}
 		amounts := []uint64{group.highest, group.last}
 		for i, millis := range slices.Compact([]int64{group.first, group.latest}) {
 			incident.Time = h.clamp(time.UnixMilli(millis))
 			switch {
 			case group.kind.IsCPU():
 				incident.CPUMillis = int64(amounts[i])
-			case group.kind == recommender.TroubleDirectReads:
+			case group.kind == recommender.IncidentDirectReads:
 				incident.LostPercent = int64(min(amounts[i], 100))
-			case group.kind == recommender.TroubleCrash:
+			case group.kind == recommender.IncidentCrash:
 				incident.MayBeKill = group.highest == model.UnknownCause
 			default:
 				incident.MemoryBytes = model.AllocatedSize(0, group.highest, 0).MemoryBytes

@@ -20,7 +20,7 @@ type guard struct{ *facts }
 // checkVerticalAutoscaler refuses a change if a VerticalPodAutoscaler resizes the pods. That autoscaler would replace them whenever the
 // agent has resized them.
 func (g *guard) checkVerticalAutoscaler() *Action {
-	if !g.isOpen {
+	if !g.hasActiveChange {
 		return nil
 	}
 	switch vertical := g.requireConstraints().Vertical; {
@@ -43,7 +43,7 @@ func (g *guard) awaitConstraints() *Action {
 }
 
 // checkNoOtherChange waits while somebody else is changing the workload.
-func (g *guard) checkQuiet() *Action {
+func (g *guard) checkNoOtherChange() *Action {
 	switch w := g.Workload; {
 	case checkOperatorIdle(w) != nil:
 		return checkOperatorIdle(w)
@@ -59,7 +59,7 @@ func (g *guard) checkQuiet() *Action {
 }
 
 // checkPodsStable waits until all replicas are ready and none of their containers is being resized.
-func (g *guard) checkSteady() *Action {
+func (g *guard) checkPodsStable() *Action {
 	if obstacle := g.checkAllReady(); obstacle != nil {
 		return wait(obstacle.Delay, "%s: pods are not resized until all are", obstacle.Reason)
 	}
@@ -146,7 +146,7 @@ func (g *guard) checkDisruptionBudgets(why string, replicas ...*replica) *Action
 // a PodDisruptionBudget that allows nothing.
 func (g *guard) checkUnprotected(why string, replicas ...*replica) *Action {
 	for _, pod := range replicas {
-		if annotation := pod.protection(g.now); annotation != "" && g.hasWorkToLose(pod) {
+		if annotation := pod.doNotDisruptAnnotation(g.now); annotation != "" && g.hasWorkToLose(pod) {
 			return wait(BlockedInterval, "%s, but the pod %s asks not to be disrupted (%s)", why, pod.Name, annotation)
 		}
 	}
@@ -163,7 +163,7 @@ func (g *guard) hasWorkToLose(pod *replica) bool {
 }
 
 // doNotDisruptAnnotation returns the name of the annotation by which the pod asks not to be disrupted now, or "".
-func (r *replica) protection(now time.Time) string {
+func (r *replica) doNotDisruptAnnotation(now time.Time) string {
 	if r.Annotations[kube.SafeToEvictAnnotation] == "false" {
 		return kube.SafeToEvictAnnotation
 	}

@@ -9,15 +9,15 @@ import (
 //
 // The agent lends CPU to pods for a surge of load or for their start. If another service lacks room for a lasting raise on the same node or
 // under the same quota, it has a claim there, and the loans are returned. See room.LoanPauses.
-type claimant struct {
+type commitmentReporter struct {
 	*facts
 
-	budgets *budgets
+	roomChecker *roomChecker
 }
 
 // commitments returns the service's loans, its claims, and the room that is kept for its evicted or Pending pods.
-func (c *claimant) stake(history History) room.Stake {
-	result := room.Stake{Kept: history.kept}
+func (c *commitmentReporter) commitments(history History) room.Commitments {
+	result := room.Commitments{Kept: history.keptRoom}
 	if IsStopped(c.Agent.Pause) {
 		return result // A paused agent neither returns a loan nor makes a raise, so other services must not count on either.
 	}
@@ -32,7 +32,7 @@ func (c *claimant) stake(history History) room.Stake {
 			// No lack of room keeps the pod from more CPU.
 			continue
 		}
-		obstacle := c.budgets.checkRoom(pod, room.Raise{Resource: pods.CPU, From: pod.Size[pods.CPU], To: pod.allowed[pods.CPU]})
+		obstacle := c.roomChecker.checkRoom(pod, room.Raise{Resource: pods.CPU, From: pod.Size[pods.CPU], To: pod.allowed[pods.CPU]})
 		switch {
 		case obstacle == nil: // Only its kubelet knows that the node is full.
 			result.Claims = append(result.Claims, room.Place{Node: pod.Spec.NodeName})

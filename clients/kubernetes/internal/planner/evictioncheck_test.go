@@ -35,7 +35,7 @@ func TestOnlyTheGateMakesAnEviction(t *testing.T) {
 			makers = append(makers, name)
 		}
 	}
-	require.Equal(t, []string{"gate.go"}, makers)
+	require.Equal(t, []string{"evictioncheck.go"}, makers)
 }
 
 func requesting(name corev1.ResourceName) func(*corev1.Pod) {
@@ -544,7 +544,7 @@ func TestEvictionThatHasFailedIsRepeatedAtOnce(t *testing.T) {
 	db := onFullNode(t)
 	db.do(rejecting[planner.EvictPod](errors.New("the pod has just changed")))
 	db.rescue(0, 1100, 1280, rolling)
-	db.within(time.Minute, func() bool { return db.note().Leaving() != nil })
+	db.within(time.Minute, func() bool { return db.note().UnfinishedEviction() != nil })
 	db.reject = nil
 	db.within(15*time.Second, func() bool { return db.evictions() == 1 })
 }
@@ -553,7 +553,7 @@ func TestEvictionThatHasFailedWaitsForASiblingThatHasLeftSince(t *testing.T) {
 	db := onFullNode(t, owned, withReplicas(2), onNodes(1024, 1024, 8192), stoppingFor(600))
 	db.do(rejecting[planner.EvictPod](errors.New("the pod has just changed")))
 	db.rescue(0, 1100, 1280, rolling)
-	db.within(time.Minute, func() bool { return db.note().Leaving() != nil })
+	db.within(time.Minute, func() bool { return db.note().UnfinishedEviction() != nil })
 	db.drain(1)
 	db.reject = nil
 	db.run(2 * time.Minute)

@@ -23,23 +23,23 @@ func (t *tables) historyAt(tb testing.TB, service string, now time.Time) *model.
 func TestConstantShortageOfCPUIsReadBrieflyAndIsNoRefusal(t *testing.T) {
 	db, now := newTables(t), time.Now().Truncate(time.Minute)
 	var samples []model.Sample
-	add := func(age time.Duration, millis int64) recommender.Trouble {
+	add := func(age time.Duration, millis int64) recommender.Incident {
 		samples = append(samples, model.Sample{Service: "a/b", Metric: model.MetricCPUNearLimit, Time: now.Add(-age), Value: float64(millis) / 1000})
-		return recommender.Trouble{Kind: recommender.TroubleNearCPULimit, Time: now.Add(-age), CPUMillis: millis}
+		return recommender.Incident{Kind: recommender.IncidentNearCPULimit, Time: now.Add(-age), CPUMillis: millis}
 	}
 	for i := range 20 * 144 {
 		add(time.Duration(i+1)*10*time.Minute, 140)
 	}
 	add(50*time.Second, 141)
-	exact := []recommender.Trouble{add(20*time.Hour+time.Second, 2007), add(115*time.Minute, 139), add(30*time.Second, 149), add(10*time.Second, 142)}
+	exact := []recommender.Incident{add(20*time.Hour+time.Second, 2007), add(115*time.Minute, 139), add(30*time.Second, 149), add(10*time.Second, 142)}
 	add(time.Second, 1e12) // in the wrong unit
 	require.NoError(t, db.SaveSamples(t.Context(), samples))
 
 	h := db.historyAt(t, "a/b", now)
-	require.Subset(t, h.Trouble, exact)
-	require.Equal(t, exact[3], h.Trouble[len(h.Trouble)-1])
-	require.Less(t, len(h.Trouble), 80)
-	require.False(t, h.Trouble[0].Time.Before(now.Add(-recommender.Window)))
+	require.Subset(t, h.Incidents, exact)
+	require.Equal(t, exact[3], h.Incidents[len(h.Incidents)-1])
+	require.Less(t, len(h.Incidents), 80)
+	require.False(t, h.Incidents[0].Time.Before(now.Add(-recommender.Window)))
 	require.Empty(t, h.Signals)
 	require.Zero(t, h.SignalArrival)
 	signals, _, err := db.SignalsOf(t.Context(), "a/b", now.Add(-15*time.Second), now)
@@ -54,7 +54,7 @@ func TestConstantShortageOfCPUIsReadBrieflyAndIsNoRefusal(t *testing.T) {
 	require.True(t, h.Pods.SlowCPUResize, "temporary CPU could not be told from a person's raise")
 
 	require.NoError(t, db.SaveDiscard(t.Context(), []string{"a/b"}, clickhouse.Discard{Start: now.Add(-recommender.Window), End: now}))
-	require.Empty(t, db.historyAt(t, "a/b", now).Trouble)
+	require.Empty(t, db.historyAt(t, "a/b", now).Incidents)
 }
 
 func TestOwnersSizeOutlastsTheOtherSizes(t *testing.T) {

@@ -39,7 +39,7 @@ func WithoutPreemption(s *Snapshot, newPod *corev1.Pod, original pods.Size, now 
 	if !pod.IsGuaranteed() { // Keep the noted limits: a limit takes no room on a node, and it is what prevents the next OOM kill.
 		for _, r := range pods.Resources {
 			withNotedLimit := pods.Amount{Request: allowed[r].Request, Limit: pod.Size[r].Limit}
-			if p.budgets.checkLimitRanges(pod, r, withNotedLimit) == nil {
+			if p.roomChecker.checkLimitRanges(pod, r, withNotedLimit) == nil {
 				allowed[r] = withNotedLimit
 			}
 		}
@@ -81,13 +81,13 @@ func Boost(s *Snapshot, newPod *corev1.Pod, now time.Time) *kube.Boost {
 		p.target[pods.CPU] = p.withLentCPU(pod.Size)[pods.CPU]
 	}
 	fitting, _ := p.fitter.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
-		return cmp.Or(p.budgets.checkLimitRanges(pod, pods.CPU, amount),
-			p.budgets.checkQuotas(nil, missing, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
+		return cmp.Or(p.roomChecker.checkLimitRanges(pod, pods.CPU, amount),
+			p.roomChecker.checkQuotas(nil, missing, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
 			p.checkRoomForBoost(pod, newPods, pod.Size.With(pods.CPU, amount)))
 	})
 	cpu := fitting[pods.CPU]
 	if pod.IsGuaranteed() && cpu.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
-		cpu = lessAMillicore(cpu)
+		cpu = minusOneMillicore(cpu)
 	}
 	if !cpu.Exceeds(pod.CPU) {
 		return nil
@@ -119,6 +119,6 @@ func (p *planner) checkRoomForBoost(pod *replica, count int64, boosted pods.Size
 }
 
 // minusOneMillicore lowers the request, and the limit if there is one, by one millicore.
-func lessAMillicore(cpu pods.Amount) pods.Amount {
+func minusOneMillicore(cpu pods.Amount) pods.Amount {
 	return pods.Amount{Request: cpu.Request - 1, Limit: max(0, cpu.Limit-1)}
 }

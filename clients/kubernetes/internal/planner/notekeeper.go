@@ -32,7 +32,7 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 		n = n.RecordLeastMemory(pods.Amount{})
 	} else if k.findPod(k.isKilledBelowTemplate) != nil {
 		n = n.RecordLeastMemory(n.Size()[pods.Memory])
-	} else if asked[pods.Memory].Exceeds(n.LeastMemory()) && k.findPod(k.isShortOfEarlierTemplate) != nil {
+	} else if asked[pods.Memory].Exceeds(n.LeastMemory()) && k.findPod(k.successorWouldLoseRescue) != nil {
 		n = n.RecordLeastMemory(asked[pods.Memory])
 	}
 	// If a running pod cannot get the size in place, but a new pod could start with it, the note records that it is ahead of the pods. That
@@ -40,12 +40,12 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
 	full := k.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
 	stuck := k.findPod(func(pod *replica) bool { return k.needsNewPod(pod) && lacksSize(pod) })
-	mayGoAhead := !n.IsAhead() && !n.IsRollingOut()
+	mayGoAhead := !n.IsAheadOfPods() && !n.IsRollingOut()
 	switch {
 	case mayGoAhead && stuck != nil:
-		n, why = n.RecordAhead(), "the pod "+stuck.Name+" is out of memory, and cannot be resized in place"
+		n, why = n.RecordAheadOfPods(), "the pod "+stuck.Name+" is out of memory, and cannot be resized in place"
 	case mayGoAhead && full != nil && k.placement.mayRunElsewhere():
-		n, why = n.RecordAhead(), "they may run elsewhere than on the node "+full.Spec.NodeName+", which has no room for that"
+		n, why = n.RecordAheadOfPods(), "they may run elsewhere than on the node "+full.Spec.NodeName+", which has no room for that"
 	case k.set.CountMissing() == 0 && k.allPods(func(pod *replica) bool { return pod.Spec.NodeName != "" && !lacksSize(pod) }):
 		n = n.RecordCaughtUp()
 	}
@@ -59,7 +59,7 @@ func (k *noteKeeper) isKilledBelowTemplate(pod *replica) bool {
 	if pod.WasResized() || k.note.HasGiven(pods.Memory, granted) {
 		return false
 	}
-	return granted.Capacity() < declared.Capacity() && pod.Wanted[pods.Memory] == declared && k.isShort(pod)
+	return granted.Capacity() < declared.Capacity() && pod.Wanted[pods.Memory] == declared && k.isShortOfMemory(pod)
 }
 
 // endFinishedStates clears the states of a note that are over: an edit of the template or a rollout that has reached all pods, a memory
@@ -79,8 +79,8 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 	if k.findPod((*replica).IsResizing) != nil {
 		return n
 	}
-	if n.HasLimitAlone() && len(k.pods) > 0 && k.allPods(func(pod *replica) bool { return pod.Granted[pods.Memory].IsGuaranteed() }) {
-		n = n.RecordRequestsFollowed()
+	if n.HasLimitAboveRequest() && len(k.pods) > 0 && k.allPods(func(pod *replica) bool { return pod.Granted[pods.Memory].IsGuaranteed() }) {
+		n = n.RecordRequestsEqualLimits()
 	}
 	isSurgeOver := !k.temporary.isWanted && (k.temporary.current == k.temporary.target || !k.isSized(pods.CPU))
 	if isSurgeOver && k.findPod(func(pod *replica) bool { return pod.HasExtraCPU }) == nil {
@@ -93,22 +93,22 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 func (k *noteKeeper) updateNote() *Action {
 	n, why := k.nextNote(pods.Size{})
 	n = k.endFinishedStates(n)
-	if n.Size() != k.note.Size() || (n.IsAhead() && !k.note.IsAhead()) {
+	if n.Size() != k.note.Size() || (n.IsAheadOfPods() && !k.note.IsAheadOfPods()) {
 		action := write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as %s", n.Size(), cmp.Or(why, "its pods have that")), k.setNote(n))
-		action.isQuiet = len(k.pods) > 0 && k.allPods(func(pod *replica) bool { return pod.Size.Has(n.Size()) })
+		action.isQuiet = len(k.pods) > 0 && k.allPods(func(pod *replica) bool { return pod.Size.HasRequestsOf(n.Size()) })
 		if warning := DescribeKilledTemplate(k.note, k.Recommendation); warning != "" && k.isOff(pods.Memory) {
 			action.Event, action.Reason = TemplateTooSmall, warning
 		}
-		if k.isOpen && k.findPod(k.isShort) == nil {
+		if k.hasActiveChange && k.findPod(k.isShortOfMemory) == nil {
 			// If the API server rejects the note, the change has to fail, because the next new pod would have the old size again.
 			return action
 		}
 		return k.unlessRejected(action)
 	}
 	_, isAnnotated := k.Workload.Annotations[kube.NotePrefix+k.Container]
-	hasTemplate := func(pod *replica) bool { return pod.Size.Has(n.Template()) && pod.HasStarted() }
+	hasTemplate := func(pod *replica) bool { return pod.Size.HasRequestsOf(n.Template()) && pod.HasStarted() }
 	hasLoan := func(pod *replica) bool { return pod.HasExtraCPU && pod.Boost == nil }
-	saysNothing := n.IsEmpty() && !n.IsAhead() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
+	saysNothing := n.IsEmpty() && !n.IsAheadOfPods() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
 	switch {
 	case k.Agent.DryRun: // A dry run shows only the first write, which should be a change of a size.
 		return nil
@@ -129,7 +129,7 @@ func (k *noteKeeper) updateNote() *Action {
 func (k *noteKeeper) noteForNextRelease(lowered pods.Size) *Action {
 	present := k.note.Size()
 	if size := present.Overlaid(lowered); size != present {
-		return write(Noted, NextStepDelay, "noted the size of its next pods", k.setNote(k.note.RecordSize(size, k.set.Replicas))).resizing(present, size)
+		return write(Noted, NextStepDelay, "noted the size of its next pods", k.setNote(k.note.RecordSize(size, k.set.Replicas))).withResize(present, size)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (k *noteKeeper) noteForNextRelease(lowered pods.Size) *Action {
 func (k *noteKeeper) admittedPart(size pods.Size) pods.Size {
 	for _, r := range pods.Resources {
 		if noted := k.note.Size()[r]; size[r] != (pods.Amount{}) {
-			size[r] = approach(noted, size[r], k.unit(r), func(amount pods.Amount) bool { return k.checkNoteAdmitted(r, noted, amount) == nil })
+			size[r] = furthestFitting(noted, size[r], k.unit(r), func(amount pods.Amount) bool { return k.checkNoteAdmitted(r, noted, amount) == nil })
 		}
 	}
 	return size
@@ -173,11 +173,11 @@ func (k *noteKeeper) noteNextPods() *Action {
 	switch {
 	case fitted == present:
 		return constraint
-	case present.IsAbove(fitted) && !present.Has(k.current):
+	case present.IsAbove(fitted) && !present.HasRequestsOf(k.current):
 		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", present))
 	}
-	writes := append(k.fitter.probes(present, fitted), k.setNote(k.note.RecordSize(fitted, nil)))
-	return write(Noted, NextStepDelay, "noted the size of its next pods", writes...).resizing(present, fitted)
+	writes := append(k.fitter.operatorDryRuns(present, fitted), k.setNote(k.note.RecordSize(fitted, nil)))
+	return write(Noted, NextStepDelay, "noted the size of its next pods", writes...).withResize(present, fitted)
 }
 
 // checkNoteReachesPods returns an obstacle unless the webhook will give the noted size to the next pods of a workload that has none.

@@ -23,15 +23,15 @@ const (
 type explainer struct {
 	*facts
 
-	placement *placement
-	gate      *gate
-	mover     *mover
+	placement       *placement
+	evictionChecker *evictionChecker
+	mover           *mover
 }
 
 // explainUnapplied returns the action that ends a change once the pods have all that they can get. It names the constraint that prevents
 // the rest. The result is nil if the whole change was applied.
-func (e *explainer) explainRemainder() *Action {
-	unapplied := cmp.Or(e.remainder, e.found.remainder)
+func (e *explainer) explainUnapplied() *Action {
+	unapplied := cmp.Or(e.unapplied, e.found.unapplied)
 	if pod := e.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
 		unapplied = e.explain(pod, pod.constraint)
 	}
@@ -57,7 +57,7 @@ func (e *explainer) findConstrained(constraintOf func(*replica) *Action) (found 
 		case constraintOf(pod) == nil:
 		case found == nil:
 			found = pod
-		case e.isShort(pod) == e.isShort(found) && pod.Name < found.Name:
+		case e.isShortOfMemory(pod) == e.isShortOfMemory(found) && pod.Name < found.Name:
 			found = pod
 		}
 	}
@@ -151,16 +151,16 @@ func (e *explainer) describeAllHolders() string {
 
 // describeMove says whether the agent will evict a pod from its full node, or else which size new pods get.
 func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
-	if r == pods.Memory && e.isShort(pod) {
+	if r == pods.Memory && e.isShortOfMemory(pod) {
 		return e.describeRescueMove(pod)
 	}
-	if e.mover.lacksFollowedRequest(pod) || (e.mover.movesWhenShort() && e.mover.suffersOnItsNode(pod)) {
+	if e.mover.lacksFollowedRequest(pod) || (e.mover.movesWhenShort() && e.mover.isStarvedOnFullNode(pod)) {
 		if why := e.mover.whyStaysShort(pod); why != "" {
 			return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
 		}
 		return fmt.Sprintf("the pod %s moves if it stays short", pod.Name)
 	}
-	if e.note.IsAhead() {
+	if e.note.IsAheadOfPods() {
 		return "new pods get " + e.nextSize().String()
 	}
 	return ""
@@ -172,15 +172,15 @@ func (e *explainer) describeRescueMove(pod *replica) string {
 		return "its limit has risen alone, and its request follows when there is room"
 	}
 	candidate := eviction{pod: pod}
-	why := cmp.Or(e.gate.whyNotAllowed(candidate), e.gate.whyDataAreLost(candidate))
+	why := cmp.Or(e.evictionChecker.whyNotAllowed(candidate), e.evictionChecker.whyDataAreLost(candidate))
 	switch failure := e.note.StartFailure(); {
 	case why != "":
 	case failure != nil:
 		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
 	case !e.mover.lacksNotedMemory(pod):
-		why = cmp.Or(e.placement.whyBound(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
+		why = cmp.Or(e.placement.whyCannotLeaveNode(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
 	default:
-		why = cmp.Or(e.gate.whyStays(candidate), e.gate.lastRefusal())
+		why = cmp.Or(e.evictionChecker.whyStays(candidate), e.evictionChecker.lastRefusal())
 	}
 	if why == "" {
 		return fmt.Sprintf("the pod %s is evicted if it is OOM-killed again, as far as its PodDisruptionBudgets allow", pod.Name)
@@ -194,7 +194,7 @@ func (e *explainer) describeRemedy(pod *replica, r pods.Resource) string {
 		return "on Fargate only a new pod gets a larger machine, so delete the pod"
 	}
 	remedy := fmt.Sprintf("to make room, move another pod off the node or lower its %s request", r)
-	successorGetsMore := e.note.IsAhead() && e.note.Size()[r].Exceeds(pod.Granted[r])
+	successorGetsMore := e.note.IsAheadOfPods() && e.note.Size()[r].Exceeds(pod.Granted[r])
 	if successorGetsMore && e.isSafeToDelete(pod) {
 		remedy += ", or delete the pod " + pod.Name
 	}
@@ -206,29 +206,29 @@ func (e *explainer) describeRemedy(pod *replica, r pods.Resource) string {
 func (e *explainer) isSafeToDelete(pod *replica) bool {
 	candidate := eviction{pod: pod}
 	switch {
-	case len(pod.EphemeralData()) > 0, e.gate.whyDataAreLost(candidate) != "":
+	case len(pod.EphemeralData()) > 0, e.evictionChecker.whyDataAreLost(candidate) != "":
 		return false
-	case e.gate.whyNoSuccessor(candidate) != "", e.gate.lastRefusal() != "":
+	case e.evictionChecker.whyNoSuccessor(candidate) != "", e.evictionChecker.lastRefusal() != "":
 		return false
-	case e.gate.findCertainRoom(candidate) != nil:
+	case e.evictionChecker.findCertainRoom(candidate) != nil:
 		return true
-	case e.gate.serves(candidate) && !e.placement.canAddNode(pod, e.gate.successorSize(candidate)):
+	case e.evictionChecker.serves(candidate) && !e.placement.canAddNode(pod, e.evictionChecker.successorSize(candidate)):
 		return false
 	default:
-		return e.gate.whyPendingHarms(candidate) == ""
+		return e.evictionChecker.whyPendingHarms(candidate) == ""
 	}
 }
 
 // fullNodeNotice returns the text of an Event if a full node has cut a change short. It returns "" if the last such Event had the same text
 // or is too recent.
-func (e *explainer) notice(action *Action) string {
+func (e *explainer) fullNodeNotice(action *Action) string {
 	if !action.isRefusal() || action.fullNode == "" {
 		return ""
 	}
 	if !e.Agent.watches() {
 		return "" // An agent that does not watch the cluster remembers nothing, and would repeat the Event with each attempt.
 	}
-	if action.Reason == e.History.notice || e.since(e.History.noticed) < noticeInterval {
+	if action.Reason == e.History.notice || e.since(e.History.noticeTime) < noticeInterval {
 		return ""
 	}
 	return action.Reason

@@ -17,7 +17,7 @@ import (
 
 // withResize adds to the action the change of CPU and memory that it makes, and returns the action. The action's Reason must say only how
 // the change is made, such as "resized the pod db-0 in place". The amounts are appended here.
-func (a *Action) resizing(from, to pods.Size) *Action {
+func (a *Action) withResize(from, to pods.Size) *Action {
 	a.method, a.Reason = a.Reason, a.Reason+": "+from.DescribeChange(to)
 	a.changes = []sentence.Change{
 		{Resource: size.CPU, From: from[pods.CPU], To: to[pods.CPU]},
@@ -27,7 +27,7 @@ func (a *Action) resizing(from, to pods.Size) *Action {
 }
 
 // withScaling adds to the action the change of replicas that it makes, and returns the action.
-func (a *Action) scaling(from, to int32) *Action {
+func (a *Action) withScaling(from, to int32) *Action {
 	a.method = a.Reason
 	a.changes = []sentence.Change{{Resource: size.Replicas, From: pods.Amount{Request: int64(from)}, To: pods.Amount{Request: int64(to)}}}
 	return a
@@ -58,7 +58,7 @@ func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string
 		isKill := changes[i].Cause.GetCode() == reason.KilledForMemory
 		switch {
 		case model.HasChange(r):
-		case a.isLeaving:
+		case a.isSizingOff:
 			changes[i] = change
 		case a.isRescue && change.Resource == size.Memory && !isKill:
 			changes[i] = change // The recommended raise has another cause than this kill, such as a pin, and is held back.
@@ -78,7 +78,7 @@ func (a *Action) causeWithoutTarget(change sentence.Change) *tidemarkv1.Reason {
 	if a.isRescue && change.Resource == size.Memory {
 		return sentence.Clause(size.Memory, recommender.Finding{Reason: recommender.Reason{Code: reason.KilledForMemory}})
 	}
-	if a.isLeaving {
+	if a.isSizingOff {
 		return &tidemarkv1.Reason{Message: "its sizing is turned off"}
 	}
 	return &tidemarkv1.Reason{Message: "that is the size of its workload"}

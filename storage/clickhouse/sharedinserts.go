@@ -38,7 +38,7 @@ func (db *DB) shareUsage(ctx context.Context, samples []model.Sample) error {
 	if caller, ok := peer.FromContext(ctx); ok {
 		callers = append(callers, "connection "+caller.Addr.String())
 	}
-	return db.usage.Write(ctx, gather.Call[[]model.Sample]{Items: [][]model.Sample{samples}, Weight: len(samples), Callers: callers})
+	return db.usageWriter.Write(ctx, gather.Call[[]model.Sample]{Items: [][]model.Sample{samples}, Weight: len(samples), Callers: callers})
 }
 
 func (db *DB) insertUsage(ctx context.Context, calls [][]model.Sample) error {

@@ -17,7 +17,7 @@ import (
 
 // hasOwnersScaleDown reports whether a person has lowered a request in one of the new changes.
 func (l *changeList) hasOwnersScaleDown() bool {
-	for i := l.known + 1; i < len(l.changes); i++ {
+	for i := l.lastCached + 1; i < len(l.changes); i++ {
 		from, to := l.changes[i-1].Size, l.changes[i].Size
 		isLower := to.CPUMillis < from.CPUMillis || to.MemoryBytes < from.MemoryBytes
 		if isLower && l.changes[i].Origin == recommender.OriginOwner {
@@ -42,7 +42,7 @@ func (db *DB) readRecommended(ctx context.Context, h *histories, lists []*change
 	sql := fmt.Sprintf(`%s, min(revision),
 			toInt64(if(recommended_cpu_millis < current_cpu_millis, recommended_cpu_millis, 0)) AS cpu,
 			toInt64(if(recommended_memory_bytes < current_memory_bytes, recommended_memory_bytes, 0)) AS bytes
-		FROM %s WHERE service IN names AND cpu + bytes > 0 GROUP BY service, cpu, bytes`, selectPlace(namesOf(lists)), db.table(table))
+		FROM %s WHERE service IN names AND cpu + bytes > 0 GROUP BY service, cpu, bytes`, selectPosition(namesOf(lists)), db.table(table))
 	return db.tolerateRead(h, table, db.scan(ctx, sql, func() {
 		for r, cause := range []string{size.CPU: reason.NeedsLessCPU, size.Memory: reason.NeedsLessMemory} {
 			if request := recommended.Get(size.Resource(r)); request > 0 {

@@ -25,7 +25,7 @@ import (
 const admissionConstraint = "admission policy"
 
 // AnsweredQuestion is a question of this step with its answer.
-type Answered struct {
+type AnsweredQuestion struct {
 	dryrun.Question
 
 	Answer dryrun.Answer
@@ -33,7 +33,7 @@ type Answered struct {
 
 // appliesTo reports whether the answer holds for a container of a pod. An answer about one pod holds for all pods of the same controller
 // and revision whose container has the same size. A nil pod stands for the pods that the workload creates next.
-func (a *Answered) isAbout(pod *corev1.Pod, container string) bool {
+func (a *AnsweredQuestion) appliesTo(pod *corev1.Pod, container string) bool {
 	if pod == nil || a.Pod == nil {
 		return pod == a.Pod && container == a.Container
 	}
@@ -46,7 +46,7 @@ func (a *Answered) isAbout(pod *corev1.Pod, container string) bool {
 
 // forbids reports whether the answer rules out a change of a resource from present to amount. For example, if a raise to 8Gi was asked for
 // and 6Gi was admitted, it forbids a raise beyond 6Gi, but says nothing against a decrease.
-func (a *Answered) forbids(r pods.Resource, present, amount pods.Amount) bool {
+func (a *AnsweredQuestion) forbids(r pods.Resource, present, amount pods.Amount) bool {
 	isBeyond := func(wanted, admitted, present, amount int64) bool {
 		if wanted > admitted {
 			return amount > max(admitted, present)
@@ -60,7 +60,7 @@ func (a *Answered) forbids(r pods.Resource, present, amount pods.Amount) bool {
 
 // HasNoAnswer reports whether a question of this step about a container of a pod has got an unknown answer.
 func (s *Snapshot) HasNoAnswer(pod *corev1.Pod, container string) bool {
-	return slices.ContainsFunc(s.Answers, func(a Answered) bool { return a.Answer.IsUnknown && a.isAbout(pod, container) })
+	return slices.ContainsFunc(s.Answers, func(a AnsweredQuestion) bool { return a.Answer.IsUnknown && a.appliesTo(pod, container) })
 }
 
 // SizeRecordOf returns the sizes that a pod has had so far.
@@ -120,7 +120,7 @@ func (fs *facts) questionFor(action *Action, write Write) (dryrun.Question, bool
 }
 
 // addQuestionsFor adds the unanswered questions about the writes of an action to the findings.
-func (fs *facts) askAbout(action *Action) {
+func (fs *facts) addQuestionsFor(action *Action) {
 	for _, write := range action.Writes {
 		if q, ok := fs.questionFor(action, write); ok {
 			fs.requireAnswer(q)
@@ -168,12 +168,12 @@ func (fs *facts) whyNudgeIsRefused(action *Action) string {
 
 // checkAnswers refuses a change of a resource from present to amount if an answer about the pod forbids it. Otherwise it returns an unknown
 // answer about the pod, if there is one, and the caller decides what that allows.
-func (fs *facts) checkBounds(pod *corev1.Pod, container string, r pods.Resource, present, amount pods.Amount) (obstacle *Action, unknown *dryrun.Answer) {
+func (fs *facts) checkAnswers(pod *corev1.Pod, container string, r pods.Resource, present, amount pods.Amount) (obstacle *Action, unknown *dryrun.Answer) {
 	for i := range fs.Answers {
 		switch a := &fs.Answers[i]; {
-		case amount == present, !a.isAbout(pod, container):
-		case a.Answer.IsBound() && a.forbids(r, present, amount):
-			return constrain(admissionConstraint, "no new pod would be admitted with that (%s)", a.Answer.Refusal), nil
+		case amount == present, !a.appliesTo(pod, container):
+		case a.Answer.IsBinding() && a.forbids(r, present, amount):
+			return refuseForConstraint(admissionConstraint, "no new pod would be admitted with that (%s)", a.Answer.Refusal), nil
 		case a.Answer.IsUnknown:
 			unknown = &a.Answer
 		}
@@ -186,9 +186,9 @@ func (fs *facts) checkBounds(pod *corev1.Pod, container string, r pods.Resource,
 // If the answer is unknown, new pods get the size. Should one of them be refused, they fall back to an earlier size (cannotstart.go). No
 // other size is tried while that pod is still missing, or the note would alternate between the two sizes.
 func (fs *facts) checkNoteAdmitted(r pods.Resource, present, amount pods.Amount) *Action {
-	obstacle, unknown := fs.checkBounds(nil, fs.Container, r, present, amount)
+	obstacle, unknown := fs.checkAnswers(nil, fs.Container, r, present, amount)
 	if unknown != nil && fs.note.StartFailure() != nil && !fs.missingSince.IsZero() {
-		return fs.lackAnswer(unknown)
+		return fs.obstacleForUnknownAnswer(unknown)
 	}
 	return obstacle
 }
@@ -196,9 +196,9 @@ func (fs *facts) checkNoteAdmitted(r pods.Resource, present, amount pods.Amount)
 // checkSuccessorsAdmitted stops a change of the pod template or of a custom resource unless pods with the new size are known to be
 // admitted. An unknown answer is not enough, because such a change replaces the running pods.
 func (fs *facts) checkSuccessorsAdmitted(r pods.Resource, present, amount pods.Amount) *Action {
-	obstacle, unknown := fs.checkBounds(nil, fs.Container, r, present, amount)
+	obstacle, unknown := fs.checkAnswers(nil, fs.Container, r, present, amount)
 	if unknown != nil {
-		return fs.lackAnswer(unknown)
+		return fs.obstacleForUnknownAnswer(unknown)
 	}
 	return obstacle
 }
@@ -209,20 +209,20 @@ func (fs *facts) checkSuccessorsAdmitted(r pods.Resource, present, amount pods.A
 // also rise up to the maximum in Tidemark's policy or, without a maximum, to twice its first limit. The team that owns the workload can
 // cause an unknown answer on purpose, so these bounds are all that it can get past an admission policy.
 func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.Resource, present, amount pods.Amount) *Action {
-	obstacle, unknown := fs.checkBounds(pod, container, r, present, amount)
+	obstacle, unknown := fs.checkAnswers(pod, container, r, present, amount)
 	if unknown == nil || !amount.Exceeds(present) {
 		return obstacle
 	}
 	replica := pods.NewReplica(pod, container)
 	record := fs.SizeRecordOf(replica)
 	most := record.Largest[r]
-	wasKilled := isShort(replica, fs.now) || fs.isRescue() || fs.wasKilledAt(replica.Size[pods.Memory])
+	wasKilled := isShortOfMemory(replica, fs.now) || fs.isRescue() || fs.wasKilledAt(replica.Size[pods.Memory])
 	if r == pods.Memory && wasKilled {
 		afterKill := cmp.Or(fs.Recommendation.GetMaxMemoryBytes(), 2*record.FirstMemory)
 		most = most.AtLeast(pods.Amount{Request: afterKill, Limit: afterKill})
 	}
 	if amount.Exceeds(most) {
-		return fs.lackAnswer(unknown)
+		return fs.obstacleForUnknownAnswer(unknown)
 	}
 	return nil
 }
@@ -233,25 +233,25 @@ func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.R
 func (fs *facts) checkAdmitted(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	present := pods.SizeOf(pod.Container.Resources)[r]
 	if r == pods.Memory && amount.Limit < present.Limit {
-		_, unknown := fs.checkBounds(pod.Pod, fs.Container, r, present, amount)
+		_, unknown := fs.checkAnswers(pod.Pod, fs.Container, r, present, amount)
 		if unknown != nil && amount.Limit < fs.SizeRecordOf(pod.Replica).FirstMemory {
-			return fs.lackAnswer(unknown)
+			return fs.obstacleForUnknownAnswer(unknown)
 		}
 	}
 	return fs.checkResizeAdmitted(pod.Pod, fs.Container, r, present, amount)
 }
 
 // obstacleForUnknownAnswer waits if the answer is only late, and otherwise refuses.
-func (fs *facts) lackAnswer(unknown *dryrun.Answer) *Action {
+func (fs *facts) obstacleForUnknownAnswer(unknown *dryrun.Answer) *Action {
 	if unknown.IsLate {
 		fs.revisitAfter(2 * PollInterval)
 		return wait(2*PollInterval, "it is not known whether a new pod would be admitted with that: %s", unknown.Refusal)
 	}
-	return constrain(admissionConstraint, "it is not known whether a new pod would be admitted with that, as the agent's dry run is refused with the "+
+	return refuseForConstraint(admissionConstraint, "it is not known whether a new pod would be admitted with that, as the agent's dry run is refused with the "+
 		"present size too (%s)", unknown.Refusal)
 }
 
 // admittedCPU returns as much of a change of a pod's CPU as is admitted.
 func (fs *facts) admittedCPU(pod *replica, want pods.Amount) pods.Amount {
-	return approach(pod.CPU, want, 1, func(amount pods.Amount) bool { return fs.checkAdmitted(pod, pods.CPU, amount) == nil })
+	return furthestFitting(pod.CPU, want, 1, func(amount pods.Amount) bool { return fs.checkAdmitted(pod, pods.CPU, amount) == nil })
 }

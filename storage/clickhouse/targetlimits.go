@@ -18,33 +18,33 @@ import (
 
 // needsTargetLimits reports whether a signal or a report of thrashing names a memory limit that the stored sizes do not confirm. Only the
 // limit of a past target can confirm it then.
-func needsOffers(h *model.History) bool {
+func needsTargetLimits(h *model.History) bool {
 	if !h.Limits.Known {
 		return false
 	}
 	// Ask the recommender which limit it would accept if there had been no targets at all.
 	withoutTargets := h.History
-	withoutTargets.OffersKnown = true
+	withoutTargets.TargetLimitsKnown = true
 	isUnconfirmed := func(s recommender.Signal) bool {
 		return s.MemoryBytes > unknownLimit && withoutTargets.MemoryAt(s) < s.MemoryBytes
 	}
 	if slices.ContainsFunc(h.Signals, isUnconfirmed) || slices.ContainsFunc(h.NearLimit, isUnconfirmed) {
 		return true
 	}
-	return slices.ContainsFunc(h.Trouble, func(t recommender.Trouble) bool {
-		return t.Kind == recommender.TroubleThrashing && isUnconfirmed(recommender.Signal{Time: t.Time, MemoryBytes: t.MemoryBytes})
+	return slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool {
+		return t.Kind == recommender.IncidentThrashing && isUnconfirmed(recommender.Signal{Time: t.Time, MemoryBytes: t.MemoryBytes})
 	})
 }
 
 // readTargetLimits adds to each history the memory limits to which agents were told to raise the service, each with the time of its first
 // target. If the table is missing or forbidden, the histories say that these limits are unknown.
-func (db *DB) readOffers(ctx context.Context, h *histories, services []string) error {
+func (db *DB) readTargetLimits(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
 	}
 	var (
 		service string
-		limit   recommender.Offer
+		limit   recommender.TargetLimit
 	)
 	// A row can be written long after its target was given, if a server stopped and the next one added it (see CompleteRescues). The
 	// revision has the real time, in Unix microseconds, if a Tidemark server has chosen it. So take the earlier of the two times, unless
@@ -56,10 +56,10 @@ func (db *DB) readOffers(ctx context.Context, h *histories, services []string) e
 		targetTime, db.table("service_recommendation_limits"), oneOf(services), begin.Unix())
 	err := db.scan(ctx, sql, func() {
 		history := h.history([]byte(service))
-		history.Offers = append(history.Offers, limit)
+		history.TargetLimits = append(history.TargetLimits, limit)
 	}, &service, &limit.Time, &limit.MemoryBytes)
 	for _, service := range services {
-		h.history([]byte(service)).OffersKnown = err == nil
+		h.history([]byte(service)).TargetLimitsKnown = err == nil
 	}
 	return db.tolerateRead(h, "service_recommendation_limits", err)
 }

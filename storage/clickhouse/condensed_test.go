@@ -113,7 +113,7 @@ func TestBoundedReadGivesTheAnswerOfTheWholeHistory(t *testing.T) {
 				whole.AddReleases(s.Time, s.Labels[labelname.Releases])
 			}
 			require.Len(t, h.Releases, len(whole.Releases))
-			new(model.Causes).Add(whole.Changes, &model.Targets{ByResource: [3]follow.Targets{size.CPU: {Offered: past.targets}}, CompleteAfter: time.Unix(1, 0)})
+			new(model.Causes).Add(whole.Changes, &model.Targets{ByResource: [3]follow.Targets{size.CPU: {ForAgents: past.targets}}, CompleteAfter: time.Unix(1, 0)})
 			model.AddFacts(h)
 			model.AddFacts(&whole)
 			for _, profile := range []string{"balanced", "burstable", "stable"} {
@@ -314,7 +314,7 @@ func TestSignalsOfManyServicesThatCrashAllDayTakeLittleMemory(t *testing.T) {
 
 	require.NoError(t, err)
 	for _, name := range names {
-		trouble := histories[name].Trouble
+		trouble := histories[name].Incidents
 		require.InDelta(t, 280, len(trouble), 10, "two of each day and of each recent hour, and all of the last")
 		require.WithinDuration(t, time.Now().Add(-25000*5*time.Minute), trouble[0].Time, 10*time.Minute)
 	}
@@ -324,7 +324,7 @@ func TestOnlyTheNewestCrashesOfEverNewReplicasAreKept(t *testing.T) {
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO service_trouble SELECT 'a/b', now() - 60 * number, toString(number), 'replica_crash', 1, now() FROM numbers(10000)"))
 
-	trouble := db.historyAt(t, "a/b", time.Now()).Trouble
+	trouble := db.historyAt(t, "a/b", time.Now()).Incidents
 
 	require.Len(t, trouble, 2000)
 	require.Equal(t, []string{"1999", "0"}, []string{trouble[0].Replica, trouble[1999].Replica})

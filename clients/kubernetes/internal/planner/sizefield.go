@@ -23,7 +23,7 @@ import (
 const maxOperatorDelay = 10 * time.Minute
 
 // sizeField is the place in a custom resource that sets the size of a container. When it changes, the operator replaces the pods.
-type field struct {
+type sizeField struct {
 	*operator.Field
 
 	declared corev1.ResourceRequirements
@@ -46,27 +46,27 @@ func patchField(now time.Time, field *operator.Field, patch []operator.Operation
 }
 
 // isAsRecorded reports whether the field still has the size that the agent last wrote into it.
-func (f *field) isAsRecorded() bool {
+func (f *sizeField) isAsRecorded() bool {
 	return f.last != nil && pods.SizeOf(f.last.To) == pods.SizeOf(f.declared)
 }
 
 // checkMayUseField refuses a change through the field if the operator must not replace the pods. It also refuses if a deployer, such as
 // Helm, owns the field, or the field of an init container whose size follows this container's.
-func (c *fieldChanger) checkFieldRoute(f *field) *Action {
-	obstacle := c.guard.checkTake(pods.ResourcesIn(f.Field))
+func (c *fieldChanger) checkMayUseField(f *sizeField) *Action {
+	obstacle := c.guard.checkFieldOwnership(pods.ResourcesIn(f.Field))
 	for _, container := range c.followerNames() {
 		if other := c.Workload.Operated.SizeFields[container]; other != nil {
-			obstacle = cmp.Or(obstacle, c.guard.checkTake(pods.ResourcesIn(other)))
+			obstacle = cmp.Or(obstacle, c.guard.checkFieldOwnership(pods.ResourcesIn(other)))
 		}
 	}
 	if obstacle != nil {
 		return obstacle
 	}
-	return c.sharedField.checkReplaced(newPlanner(c.facts))
+	return c.sharedField.checkMayReplacePods(newPlanner(c.facts))
 }
 
 // changeField writes as much of the target into the field as new pods can get. Once the field has that size, it waits for the operator.
-func (c *fieldChanger) changeField(f *field) *Action {
+func (c *fieldChanger) changeField(f *sizeField) *Action {
 	var replicas []*pods.Replica
 	for _, m := range c.sharedField.members() {
 		replicas = append(replicas, m.set.Replicas...)
@@ -74,7 +74,7 @@ func (c *fieldChanger) changeField(f *field) *Action {
 	present := c.fieldSize(f)
 	fitted, constraint := c.fitter.fitSuccessors(replicas, present, present.Resized(c.sharedField.sharedTarget(present)))
 	if fitted == present {
-		c.found.addRemainder(constraint)
+		c.found.addUnapplied(constraint)
 		return c.awaitOperator(f, present)
 	}
 	const why = "the operator would replace its pods"
@@ -86,22 +86,22 @@ func (c *fieldChanger) changeField(f *field) *Action {
 	}
 	patch := patchField(c.now, f.Field, c.setFields(f, fitted), note.FieldChange{From: present.Requirements(), To: fitted.Requirements()})
 	patch.From, patch.To = present, fitted
-	writes := append(c.fitter.probes(present, fitted), patch)
-	if c.note.IsStored() || len(c.findOwnInit(fitted.Requirements())) > 0 {
+	writes := append(c.fitter.operatorDryRuns(present, fitted), patch)
+	if c.note.IsStored() || len(c.findIndependentInit(fitted.Requirements())) > 0 {
 		// The note (the agent's annotation on the workload) is needed if the new size equals that of an init container by chance. Only the
 		// note can say that this init container does not follow the main container.
 		writes = append(writes, c.setNote(c.note.RecordField(present, fitted)))
 	}
 	method := fmt.Sprintf("changed %s, so that the operator replaces the pods", f)
-	return write(ChangedField, PollInterval, method, writes...).resizing(present, fitted)
+	return write(ChangedField, PollInterval, method, writes...).withResize(present, fitted)
 }
 
 // copyRaiseToField writes into the field a raise that the pods have got in place, such as after an OOM kill. That replaces the pods, so it
 // waits until the raise is rescueDelay old and the policy allows a rolling restart. It does not write the raise again after the field has
 // been reverted.
-func (c *fieldChanger) followRescue() *Action {
+func (c *fieldChanger) copyRaiseToField() *Action {
 	f, _ := c.findField()
-	if f == nil || !c.note.IsStored() || c.isOpen {
+	if f == nil || !c.note.IsStored() || c.hasActiveChange {
 		return nil
 	}
 	if !c.allows(rolling) || !c.isSized(pods.Memory) || HasReason(c.Recommendation, reason.Off, reason.ObserveOnly) {
@@ -111,15 +111,15 @@ func (c *fieldChanger) followRescue() *Action {
 	isReverted := c.note.IsOrigin(declared)
 	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request ||
 		(noted[pods.CPU].Request > declared[pods.CPU].Request && !c.followsLoad())
-	isStable := noted.Has(c.current) && noted.Has(c.target) // The server has seen the raise, and asks for nothing else.
+	isStable := noted.HasRequestsOf(c.current) && noted.HasRequestsOf(c.target) // The server has seen the raise, and asks for nothing else.
 	if !isRaised || isReverted || !isStable {
 		return nil
 	}
-	if remaining := rescueDelay - c.since(c.note.Changed()); remaining > 0 {
+	if remaining := rescueDelay - c.since(c.note.ChangeTime()); remaining > 0 {
 		c.revisitAfter(remaining)
 		return nil
 	}
-	action := cmp.Or(c.checkFieldRoute(f), c.changeField(f))
+	action := cmp.Or(c.checkMayUseField(f), c.changeField(f))
 	if action != nil && action.Outcome != Change {
 		c.revisitAfter(max(action.Delay, BlockedInterval))
 		return nil
@@ -128,7 +128,7 @@ func (c *fieldChanger) followRescue() *Action {
 }
 
 // awaitOperator waits until each pod runs with the size of the field, or with a size that is at least as close to the target.
-func (c *fieldChanger) awaitOperator(f *field, size pods.Size) *Action {
+func (c *fieldChanger) awaitOperator(f *sizeField, size pods.Size) *Action {
 	done, all := 0, max(len(c.pods), int(c.Workload.Replicas))
 	for _, pod := range c.pods {
 		lacksChange := func(r pods.Resource) bool {
@@ -150,7 +150,7 @@ func (c *fieldChanger) awaitOperator(f *field, size pods.Size) *Action {
 }
 
 // checkField returns what keeps the field from getting another size now.
-func (c *fieldChanger) checkField(f *field, from, to pods.Size) *Action {
+func (c *fieldChanger) checkField(f *sizeField, from, to pods.Size) *Action {
 	obstacle := c.guard.checkResourceOwner(f.Field)
 	if f.last != nil && !f.isAsRecorded() {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(c.Workload.Operated, f.Field, f.last))
@@ -158,7 +158,7 @@ func (c *fieldChanger) checkField(f *field, from, to pods.Size) *Action {
 	if f.last != nil && !f.last.MayTry(to, c.now) {
 		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, f.last.DescribeFailure()))
 	}
-	return cmp.Or(obstacle, c.sharedField.checkMembersQuiet(f, from, to))
+	return cmp.Or(obstacle, c.sharedField.checkMembersStable(f, from, to))
 }
 
 // hasLoweredField reports whether the agent's last change has lowered the field below the recommendation's current size.
@@ -171,9 +171,9 @@ func (c *fieldChanger) hasLoweredField() bool {
 }
 
 // setFields returns the patch that writes a size into a field, and into the fields of the init containers that follow this container.
-func (c *fieldChanger) setFields(f *field, size pods.Size) []operator.Operation {
+func (c *fieldChanger) setFields(f *sizeField, size pods.Size) []operator.Operation {
 	patch, following := f.SetResources(size.Requirements()), c.ownFollowers()
-	for _, init := range c.Workload.DeclaredInit(c.model().Pod) {
+	for _, init := range c.Workload.DeclaredInit(c.sampleNewPod().Pod) {
 		other, resources := c.Workload.Operated.SizeFields[init.Name], pods.Follow(init.Resources, size.Requirements(), following[init.Name])
 		hasOwnField := other != nil && !slices.Equal(other.Path, f.Path)
 		if hasOwnField && !pods.SameResources(resources, init.Resources) {

@@ -22,70 +22,70 @@ var (
 // To ask, this installation adds wantedByAnnotation to one of the other writer's Sizings. A writer that runs removes the annotation, as it
 // undoes any edit, and that is its answer. Unlike a Lease, this needs no further permission, and costs nothing while there is only one
 // installation. The question is asked in each namespace, because a writer may have given up only some namespaces.
-type rivals struct {
+type otherWriters struct {
 	mu        sync.Mutex
-	questions map[rival]question
+	questions map[otherWriter]question
 }
 
-type rival struct{ writer, namespace string }
+type otherWriter struct{ writer, namespace string }
 
 type question struct {
 	time       time.Time
 	isAnswered bool
 }
 
-type rivalState int
+type writerState int
 
 const (
-	rivalUnknown rivalState = iota // it has to be asked
-	rivalAsked                     // it has been asked, and still has time to answer
-	rivalRunning                   // it has answered
-	rivalGone                      // it has not answered within answerTime
+	writerUnknown writerState = iota // it has to be asked
+	writerAsked                      // it has been asked, and still has time to answer
+	writerRunning                    // it has answered
+	writerGone                       // it has not answered within answerTime
 )
 
-func rivalOf(s *sizing) rival { return rival{s.writer, s.key.Namespace} }
+func otherWriterOf(s *sizing) otherWriter { return otherWriter{s.writer, s.key.Namespace} }
 
 // stateOf returns what is known of the writer of a Sizing, and for how long that holds.
-func (r *rivals) stateOf(s *sizing) (rivalState, time.Duration) {
+func (r *otherWriters) stateOf(s *sizing) (writerState, time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	q := r.questions[rivalOf(s)]
+	q := r.questions[otherWriterOf(s)]
 	switch age := time.Since(q.time); {
 	case age >= askAgainAfter:
-		return rivalUnknown, 0
+		return writerUnknown, 0
 	case q.isAnswered:
-		return rivalRunning, askAgainAfter - age
+		return writerRunning, askAgainAfter - age
 	case age < answerTime:
-		return rivalAsked, answerTime - age
+		return writerAsked, answerTime - age
 	default:
-		return rivalGone, askAgainAfter - age
+		return writerGone, askAgainAfter - age
 	}
 }
 
 // ask sends a question to the writer of a Sizing. It records the question first, because the answer may arrive before send returns.
-func (r *rivals) ask(s *sizing, send func() error) error {
+func (r *otherWriters) ask(s *sizing, send func() error) error {
 	r.mu.Lock()
 	for other, q := range r.questions {
 		if time.Since(q.time) >= askAgainAfter {
 			delete(r.questions, other)
 		}
 	}
-	r.questions[rivalOf(s)] = question{time: time.Now()}
+	r.questions[otherWriterOf(s)] = question{time: time.Now()}
 	r.mu.Unlock()
 	err := send()
 	if err != nil {
 		r.mu.Lock()
-		delete(r.questions, rivalOf(s))
+		delete(r.questions, otherWriterOf(s))
 		r.mu.Unlock()
 	}
 	return err
 }
 
 // recordWrite takes any new version of a Sizing, other than a question, as a sign that its writer runs.
-func (r *rivals) recordWrite(s *sizing) {
+func (r *otherWriters) recordWrite(s *sizing) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if q, ok := r.questions[rivalOf(s)]; ok && !s.isWanted {
-		r.questions[rivalOf(s)] = question{time: q.time, isAnswered: true}
+	if q, ok := r.questions[otherWriterOf(s)]; ok && !s.isWanted {
+		r.questions[otherWriterOf(s)] = question{time: q.time, isAnswered: true}
 	}
 }

@@ -35,12 +35,12 @@ const (
 // The agent cannot know what the scheduler, an autoscaler or a policy engine will do with the successor, so it evicts only where being
 // wrong is harmless. The methods whose names begin with "why" return a reason against the eviction, for people to read, or "" if they have
 // none.
-type gate struct {
+type evictionChecker struct {
 	*facts
 
-	guard     *guard
-	placement *placement
-	budgets   *budgets
+	guard       *guard
+	placement   *placement
+	roomChecker *roomChecker
 }
 
 // eviction is a request to replace a pod by one with the noted size.
@@ -52,11 +52,11 @@ type eviction struct {
 	takesLentCPU bool
 	// makesRoomFor is a Pending pod of the agent's own rollout that needs the room of the evicted pod, and so is its successor. It may be
 	// nil.
-	givesWayTo *replica
+	makesRoomFor *replica
 }
 
 // evict returns the writes of an eviction, or says why the pod stays.
-func (c *gate) evict(e eviction) (writes []Write, whyNot string) {
+func (c *evictionChecker) evict(e eviction) (writes []Write, whyNot string) {
 	pod := e.pod
 	if pod.Spec.NodeName == "" {
 		return []Write{EvictPod{Pod: pod.Pod}}, "" // The pod has never run, and has neither data nor room to lose.
@@ -68,8 +68,8 @@ func (c *gate) evict(e eviction) (writes []Write, whyNot string) {
 	if node := c.findCertainRoom(e); node != nil && node.Name != leaving.From {
 		leaving.To = node.Name
 	}
-	n := c.note.RecordEviction(note.Eviction{Leaving: leaving, Has: pod.Granted, LacksRoom: c.needsOtherNode(e)})
-	if c.returnsFromEarlierTemplate(pod) {
+	n := c.note.RecordEviction(note.Eviction{Leaving: leaving, Size: pod.Granted, LacksRoom: c.needsOtherNode(e)})
+	if c.successorUsesEarlierTemplate(pod) {
 		n = n.RecordLeastMemory(c.successorSize(e)[pods.Memory])
 	}
 	probe := ProbeEviction{Pod: pod.Pod, Container: c.Container, Size: c.successorSize(e), NeedsWebhook: c.needsWebhook(e), Serves: c.serves(e)}
@@ -77,15 +77,15 @@ func (c *gate) evict(e eviction) (writes []Write, whyNot string) {
 }
 
 // whyStays runs all checks for a pod that has a node. It says why the pod is not evicted now, or returns "" if it may be.
-func (c *gate) whyStays(e eviction) string {
+func (c *evictionChecker) whyStays(e eviction) string {
 	if why := c.whyNotAllowed(e); why != "" {
 		return why
 	}
 	if why := c.whyDataAreLost(e); why != "" {
 		return why
 	}
-	if e.givesWayTo != nil {
-		return cmp.Or(c.whyNotGivingWay(e), c.whyRefused(e.pod))
+	if e.makesRoomFor != nil {
+		return cmp.Or(c.whyNotMakingRoom(e), c.whyRefused(e.pod))
 	}
 	if why := c.whyNoSuccessor(e); why != "" {
 		return why
@@ -105,23 +105,23 @@ func (c *gate) whyStays(e eviction) string {
 }
 
 // whyNotMakingRoom checks an eviction that makes room for a pod of a rollout. That successor exists already, and has passed admission.
-func (c *gate) whyNotGivingWay(e eviction) string {
+func (c *evictionChecker) whyNotMakingRoom(e eviction) string {
 	switch {
 	case c.serves(e):
 		return "it still serves, and its rollout replaces it once a node has room"
 	case c.set.Others > 0:
 		return "another pod is being replaced"
-	case !c.note.IsLeaving(e.pod.Replica) && c.note.Moves().AreUsedUp(c.Workload.Replicas):
+	case !c.note.IsBeingEvicted(e.pod.Replica) && c.note.Moves().HaveReachedLimit(c.Workload.Replicas):
 		return "its earlier moves have not helped"
-	case c.placement.whyUncertain(e.pod) != "", !c.placement.requirePlacer(e.pod).MakesRoomFor(e.givesWayTo.UID):
-		return "the new pod " + e.givesWayTo.Name + " might not get its room"
+	case c.placement.whyUncertain(e.pod) != "", !c.placement.requirePlacer(e.pod).MakesRoomFor(e.makesRoomFor.UID):
+		return "the new pod " + e.makesRoomFor.Name + " might not get its room"
 	default:
 		return ""
 	}
 }
 
 // whyCannotMove says what would keep a healthy pod on its node once that node is full, even if other nodes have room.
-func (c *gate) whyCannotMove(pod *replica) string {
+func (c *evictionChecker) whyCannotMove(pod *replica) string {
 	if c.Agent.Webhook == NoWebhook {
 		return needsWebhook
 	}
@@ -130,7 +130,7 @@ func (c *gate) whyCannotMove(pod *replica) string {
 }
 
 // whyNotAllowed checks the policies of all containers in the pod, and the pod's own annotations against disruption.
-func (c *gate) whyNotAllowed(e eviction) string {
+func (c *evictionChecker) whyNotAllowed(e eviction) string {
 	pod := e.pod
 	if IsHeld(c.Recommendation) {
 		return "its changes are on hold"
@@ -144,12 +144,12 @@ func (c *gate) whyNotAllowed(e eviction) string {
 	// A pod that has never got past its init containers is not disrupted by a replacement, but its owner may not want it to move.
 	isDisruption := pod.HasStarted() || c.needsOtherNode(e)
 	if disruption, whose := c.strictestDisruption(); disruption < rolling && isDisruption {
-		if c.ledger().IsUnderKarpenter(pod.Replica) && pod.protection(c.now) == "" {
+		if c.ledger().IsUnderKarpenter(pod.Replica) && pod.doNotDisruptAnnotation(c.now) == "" {
 			return whose + allowsNoRestart + ", which does not keep the node autoscaler from evicting it"
 		}
 		return whose + allowsNoRestart
 	}
-	if annotation := pod.protection(c.now); annotation != "" && c.serves(e) {
+	if annotation := pod.doNotDisruptAnnotation(c.now); annotation != "" && c.serves(e) {
 		return fmt.Sprintf("it serves, and asks not to be disrupted (%s)", annotation)
 	}
 	if e.isHealthy {
@@ -166,17 +166,17 @@ func (c *gate) whyNotAllowed(e eviction) string {
 }
 
 // whyNotRestarted checks the conditions for the restart of a healthy pod.
-func (c *gate) whyNotRestarted(pod *replica) string {
+func (c *evictionChecker) whyNotRestarted(pod *replica) string {
 	const why = "it would restart"
 	if disruption, whose := c.strictestDisruption(); disruption < restart && c.Workload.Replicas <= 1 {
 		return why + ", but " + whose + " does not allow restarting a single replica"
 	}
-	return cmp.Or(c.guard.checkQuiet(), c.guard.checkAllReady(), c.guard.checkDisruptionBudgets(why, pod)).reason()
+	return cmp.Or(c.guard.checkNoOtherChange(), c.guard.checkAllReady(), c.guard.checkDisruptionBudgets(why, pod)).reason()
 }
 
 // strictestDisruption returns the most disruption that the policies of all containers in the pod allow, and names the strictest policy for
 // a message.
-func (c *gate) strictestDisruption() (strictest tidemarkv1.Disruption, whose string) {
+func (c *evictionChecker) strictestDisruption() (strictest tidemarkv1.Disruption, whose string) {
 	strictest, whose = c.Recommendation.GetPolicyDisruption(), "its policy"
 	for _, container := range slices.Sorted(maps.Keys(c.PodRecommendations)) {
 		other := c.PodRecommendations[container].GetPolicyDisruption()
@@ -193,9 +193,9 @@ func (c *gate) strictestDisruption() (strictest tidemarkv1.Disruption, whose str
 
 // whyDataAreLost checks whether the successor would lose access to data: on the pod's node, in a claim that is deleted with the pod, or in
 // an ephemeral volume.
-func (c *gate) whyDataAreLost(e eviction) string {
+func (c *evictionChecker) whyDataAreLost(e eviction) string {
 	pod := e.pod
-	if why := c.placement.whyBound(pod); why != "" && !c.returnsToItsNode(e) {
+	if why := c.placement.whyCannotLeaveNode(pod); why != "" && !c.returnsToItsNode(e) {
 		return why
 	}
 	if name, _ := c.placement.findVolume(pod, func(volume Volume) bool { return volume.GoesWithPod }); name != "" {
@@ -213,18 +213,18 @@ func (c *gate) whyDataAreLost(e eviction) string {
 }
 
 // returnsToItsNode reports whether the successor fits on the pod's node, and the scheduler can choose no other node for it.
-func (c *gate) returnsToItsNode(e eviction) bool {
+func (c *evictionChecker) returnsToItsNode(e eviction) bool {
 	if c.needsOtherNode(e) {
 		return false
 	}
-	if c.placement.whyPinned(e.pod) != "" {
+	if c.placement.whyTiedToNode(e.pod) != "" {
 		return true
 	}
 	return len(c.requireConstraints().Nodes) == 1 && !c.placement.canAddNode(e.pod, e.pod.Size)
 }
 
 // whyNoSuccessor checks that the pod's controller would create a pod with the noted size, and that the API server would admit that pod.
-func (c *gate) whyNoSuccessor(e eviction) string {
+func (c *evictionChecker) whyNoSuccessor(e eviction) string {
 	pod, w := e.pod, c.Workload
 	if c.needsWebhook(e) && c.Agent.Webhook != WebhookRegistered {
 		return needsWebhook
@@ -248,13 +248,13 @@ func (c *gate) whyNoSuccessor(e eviction) string {
 	size := c.successorSize(e)
 	for _, r := range pods.Resources {
 		raise := room.Raise{Resource: r, From: pod.Size[r], To: size[r]}
-		obstacle = cmp.Or(obstacle, c.budgets.checkLimitRanges(pod, r, size[r]), c.budgets.checkQuotas([]*pods.Replica{pod.Replica}, 0, raise))
+		obstacle = cmp.Or(obstacle, c.roomChecker.checkLimitRanges(pod, r, size[r]), c.roomChecker.checkQuotas([]*pods.Replica{pod.Replica}, 0, raise))
 	}
 	return obstacle.reason()
 }
 
 // gainsTooLittle reports whether a pod that still does useful work between its OOM kills would be restarted for hardly more memory.
-func (c *gate) gainsTooLittle(e eviction) bool {
+func (c *evictionChecker) gainsTooLittle(e eviction) bool {
 	if _, isStale := c.staleCgroup(e.pod); isStale || e.isHealthy || !c.serves(e) {
 		return false
 	}
@@ -263,15 +263,15 @@ func (c *gate) gainsTooLittle(e eviction) bool {
 
 // whyNotItsTurn lets the agent evict only one pod at a time. It also limits the number of evictions (the note's moves), so that a fault of
 // the cluster cannot cause evictions without end.
-func (c *gate) whyNotItsTurn(e eviction) string {
+func (c *evictionChecker) whyNotItsTurn(e eviction) string {
 	pod, moves := e.pod, c.note.Moves()
-	isCounted := c.note.IsLeaving(pod.Replica) // An earlier attempt to evict this pod has failed, and is among the moves already.
+	isCounted := c.note.IsBeingEvicted(pod.Replica) // An earlier attempt to evict this pod has failed, and is among the moves already.
 	// A pod that is down and has no data loses nothing, and if its node has room, each successor has more memory than the last. Such
 	// evictions have a higher limit.
 	onlyGains := !c.serves(e) && !c.needsOtherNode(e) && len(pod.EphemeralData()) == 0
-	areUsedUp := moves.AreUsedUp(c.Workload.Replicas)
+	areUsedUp := moves.HaveReachedLimit(c.Workload.Replicas)
 	if onlyGains {
-		areUsedUp = moves.AreAllUsedUp(c.Workload.Replicas)
+		areUsedUp = moves.HaveReachedHardLimit(c.Workload.Replicas)
 	}
 	if !isCounted && areUsedUp {
 		return "its earlier moves have not helped"
@@ -299,31 +299,31 @@ func (c *gate) whyNotItsTurn(e eviction) string {
 
 // hasReplacementFailed reports whether the pod may itself be the successor of a recently evicted pod, and no such successor has started
 // with more memory than this pod has. The noted size then does not reach new pods, and another eviction would not help either.
-func (c *gate) hasReplacementFailed(pod *replica) bool {
+func (c *evictionChecker) hasReplacementFailed(pod *replica) bool {
 	if c.Agent.IsStarting(pod.CreationTimestamp.Time) {
 		return false // The pod may have been created before the webhook was there to give it the noted size.
 	}
-	lately := c.now.Add(-min(note.RetrySize, c.since(c.note.Changed())))
+	lately := c.now.Add(-min(note.RetrySize, c.since(c.note.ChangeTime())))
 	mayBeSuccessor := func(other *replica) bool {
 		return other.CreationTimestamp.After(lately) && c.note.Moves().MayHaveLedTo(other.Replica, lately)
 	}
 	hasStartedWithMore := func(other *replica) bool {
-		return mayBeSuccessor(other) && !other.HasOwnAmount(pods.Memory) && other.Granted[pods.Memory].Exceeds(pod.Granted[pods.Memory])
+		return mayBeSuccessor(other) && !other.IsAmountFromAgent(pods.Memory) && other.Granted[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 	}
 	return mayBeSuccessor(pod) && c.findPod(hasStartedWithMore) == nil
 }
 
 // anyNote reports whether the note of any container of the workload matches. Each container has its own note, which records only the
 // evictions that were made for that container.
-func (c *gate) anyNote(matches func(note.Note) bool) bool {
+func (c *evictionChecker) anyNote(matches func(note.Note) bool) bool {
 	return slices.ContainsFunc(note.Containers(c.Workload), func(container string) bool {
 		return matches(note.Read(c.Workload, container, c.now).RecordReplicas(c.set))
 	})
 }
 
 // isReplacingOtherPod reports whether another eviction is unfinished, or a replica is missing or has yet to start.
-func (c *gate) isReplacingOtherPod(own *replica) bool {
-	if !c.note.IsLeaving(own.Replica) && c.anyNote(func(n note.Note) bool { return n.Leaving() != nil }) {
+func (c *evictionChecker) isReplacingOtherPod(own *replica) bool {
+	if !c.note.IsBeingEvicted(own.Replica) && c.anyNote(func(n note.Note) bool { return n.UnfinishedEviction() != nil }) {
 		return true
 	}
 	if !c.Workload.Ordered && len(c.pods) < int(c.Workload.Replicas) {
@@ -345,7 +345,7 @@ func (c *gate) isReplacingOtherPod(own *replica) bool {
 
 // racesWithRollout reports whether a rollout may be about to remove the pod's successor. The successor would hold its room while it
 // terminates, and the rollout's next pod would preempt other pods for lack of that room.
-func (c *gate) racesWithRollout(own *replica) bool {
+func (c *evictionChecker) racesWithRollout(own *replica) bool {
 	if !c.Workload.HasReplicaSets() || !room.MayPreempt(own.Pod) {
 		return false
 	}
@@ -357,7 +357,7 @@ func (c *gate) racesWithRollout(own *replica) bool {
 }
 
 // findCertainRoom returns a node that is certain to take the successor, or nil. It prefers the pod's own node.
-func (c *gate) findCertainRoom(e eviction) *corev1.Node {
+func (c *evictionChecker) findCertainRoom(e eviction) *corev1.Node {
 	pod, size := e.pod, c.successorSize(e)
 	if pod.IsOnFargate() {
 		return &corev1.Node{} // Each pod gets a machine of its size.
@@ -369,19 +369,19 @@ func (c *gate) findCertainRoom(e eviction) *corev1.Node {
 	// preempts other pods.
 	placer, total := c.placement.requirePlacer(pod), c.successor(pod).TotalSize(size)
 	overlaps := c.Workload.HasReplicaSets()
-	preempts := overlaps && placer.WouldPreemptBesideItself(total)
-	comesAtOnce := overlaps && placer.FitsBesideItself(total) && c.budgets.checkNewPod(size) == nil
-	if !preempts && !c.needsOtherNode(e) && (comesAtOnce || placer.WhyNoReturn(total) == "") {
+	preempts := overlaps && placer.WouldPreemptBesidePod(total)
+	comesAtOnce := overlaps && placer.SuccessorFitsBesidePod(total) && c.roomChecker.checkNewPod(size) == nil
+	if !preempts && !c.needsOtherNode(e) && (comesAtOnce || placer.WhyNotOwnNode(total) == "") {
 		return c.ledger().NodeOf(pod.Replica)
 	}
-	if c.placement.whyBound(pod) != "" {
+	if c.placement.whyCannotLeaveNode(pod) != "" {
 		return nil
 	}
 	return c.placement.findOtherNode(pod, size)
 }
 
 // whyNotLeftPending checks an eviction whose successor may find no node. It says what would be lost in that case.
-func (c *gate) whyNotLeftPending(e eviction) string {
+func (c *evictionChecker) whyNotLeftPending(e eviction) string {
 	mayWaitForNode := (e.isHealthy || c.Recommendation.GetMovesWhenShort()) && c.placement.canAddNode(e.pod, c.successorSize(e))
 	if c.serves(e) && !mayWaitForNode {
 		return "it still serves, which is better than to wait for a node"
@@ -391,9 +391,9 @@ func (c *gate) whyNotLeftPending(e eviction) string {
 
 // whyPendingHarms checks that a successor which finds no node could fall back to the evicted pod's size and node, and that it would preempt
 // no other pod.
-func (c *gate) whyPendingHarms(e eviction) string {
+func (c *evictionChecker) whyPendingHarms(e eviction) string {
 	pod, placer, next := e.pod, c.placement.requirePlacer(e.pod), c.successor(e.pod)
-	if why := placer.WhyNoReturn(next.TotalSize(pod.Granted)); why != "" && !c.followsItsSpread(e) {
+	if why := placer.WhyNotOwnNode(next.TotalSize(pod.Granted)); why != "" && !c.mustMoveForSpread(e) {
 		return why
 	}
 	gets := c.successorSize(e)
@@ -411,7 +411,7 @@ func (c *gate) whyPendingHarms(e eviction) string {
 // mustMoveForSpread reports whether a replica is down, its topology spread constraints rule out its own node for the successor, and another
 // node has room. The successor could never fall back to the old node, so the replica would stay down for good if the eviction required
 // that.
-func (c *gate) followsItsSpread(e eviction) bool {
+func (c *evictionChecker) mustMoveForSpread(e eviction) bool {
 	placer := c.placement.requirePlacer(e.pod)
 	if c.serves(e) || placer.UnknownConstraint() != room.UnknownSpread || c.set.HasOutdatedPods() {
 		return false
@@ -421,7 +421,7 @@ func (c *gate) followsItsSpread(e eviction) bool {
 
 // whyRefused returns the API server's answer if it has rejected the eviction or the note in this step, with the remedy if a
 // PodDisruptionBudget is in the way. Only the text of the answer tells a PodDisruptionBudget from other causes.
-func (c *gate) whyRefused(pod *replica) string {
+func (c *evictionChecker) whyRefused(pod *replica) string {
 	switch err := cmp.Or(c.Rejections[EvictPod{Pod: pod.Pod}.ID()], c.Rejections[SetNote{}.ID()]); {
 	case err == nil:
 		return ""
@@ -436,7 +436,7 @@ func (c *gate) whyRefused(pod *replica) string {
 
 // lastRefusal returns why the API server has refused the last eviction or the dry run of its successor, or "". Refusals because of a
 // PodDisruptionBudget are left out.
-func (c *gate) lastRefusal() string {
+func (c *evictionChecker) lastRefusal() string {
 	for _, pod := range c.pods {
 		if err := c.Rejections[EvictPod{Pod: pod.Pod}.ID()]; err != nil && c.whyRefused(pod) == err.Error() {
 			return err.Error()
@@ -446,9 +446,9 @@ func (c *gate) lastRefusal() string {
 }
 
 // serves reports whether the pod does useful work, if only between its OOM kills.
-func (c *gate) serves(e eviction) bool { return e.isHealthy || e.pod.Serves(c.now) }
+func (c *evictionChecker) serves(e eviction) bool { return e.isHealthy || e.pod.Serves(c.now) }
 
-func (c *gate) successorSize(e eviction) pods.Size {
+func (c *evictionChecker) successorSize(e eviction) pods.Size {
 	size := e.pod.Size.Overlaid(c.nextSizeOf(e.pod))
 	if e.takesLentCPU {
 		return c.withLentCPU(size)
@@ -456,13 +456,13 @@ func (c *gate) successorSize(e eviction) pods.Size {
 	return size
 }
 
-func (c *gate) needsWebhook(e eviction) bool {
+func (c *evictionChecker) needsWebhook(e eviction) bool {
 	return e.takesLentCPU || c.nextSizeOf(e.pod) != c.note.Template()
 }
 
 // needsOtherNode reports whether the pod's node has no room for the successor, according to its kubelet or to the requests of the pods on
 // that node.
-func (c *gate) needsOtherNode(e eviction) bool {
+func (c *evictionChecker) needsOtherNode(e eviction) bool {
 	pod, size := e.pod, c.successorSize(e)
 	switch {
 	case e.isHealthy: // A healthy pod is evicted only because its node is full.

@@ -10,7 +10,7 @@ import (
 
 // Commitments tells other services how one service depends on the free capacity (room) of nodes and quotas. The planner returns it with
 // each step, and the agent collects those of all services, so that one service does not take the room that another needs more.
-type Stake struct {
+type Commitments struct {
 	// Loans are the CPU that the service's pods have only for a while, and can return.
 	Loans []Loan
 	// Claims are the nodes and quotas that have no room for a lasting raise of the service's CPU. Loans there have to be returned.
@@ -20,7 +20,7 @@ type Stake struct {
 }
 
 // IsEmpty reports whether the service has borrowed, lacks and keeps nothing.
-func (s *Stake) IsEmpty() bool { return len(s.Loans)+len(s.Claims)+len(s.Kept) == 0 }
+func (s *Commitments) IsEmpty() bool { return len(s.Loans)+len(s.Claims)+len(s.Kept) == 0 }
 
 // KeptRoom is room on a node that the successor of an evicted pod may need. The scheduler reserves nothing for a pod that fits nowhere. The
 // agent cannot change that, but it keeps its own raises and evictions from using the room.

@@ -16,23 +16,23 @@ import (
 // Suppose that a service should go from 1 to 4 GiB, and a ResourceQuota allows only 2. The raise to 2 GiB starts the cool-down, so the next
 // recommendations have nothing to apply. The server shows a constraint only for the revision that it was reported for, and people would
 // read that the other 2 GiB merely have to wait. The constraint is therefore reported again for each revision during the cool-down.
-type remainders struct {
+type constraintReporter struct {
 	reports  *reports
 	agent    string
 	isActing func() bool
 
 	mu       sync.Mutex
-	services map[string]*remainder // those that have to change, or are in a cool-down
+	services map[string]*constraintState // those that have to change, or are in a cool-down
 }
 
 // constraintState is what a constraintReporter knows about one service.
-type remainder struct {
+type constraintState struct {
 	refusal *tidemarkv1.ReportScalingRequest // nil unless a constraint has cut the last change short
 	held    *tidemarkv1.Recommendation       // the newest one, if it is in a cool-down and the server has no report for it
 }
 
 // observe is called with the newest recommendation of a service, which is nil if the service is gone. It does nothing on a nil receiver.
-func (c *remainders) observe(service string, r *tidemarkv1.Recommendation) {
+func (c *constraintReporter) observe(service string, r *tidemarkv1.Recommendation) {
 	if c == nil {
 		return
 	}
@@ -45,7 +45,7 @@ func (c *remainders) observe(service string, r *tidemarkv1.Recommendation) {
 	}
 	state := c.services[service]
 	if state == nil {
-		state = &remainder{}
+		state = &constraintState{}
 		c.services[service] = state
 		if last := r.GetScalingReport(); last.GetConstraint() != "" && !model.HasChange(r) { // from before the agent started
 			state.refusal = &tidemarkv1.ReportScalingRequest{Outcome: last.GetOutcome(), Message: last.GetMessage(), Constraint: last.GetConstraint()}
@@ -60,7 +60,7 @@ func (c *remainders) observe(service string, r *tidemarkv1.Recommendation) {
 
 // record is called with the result of an attempt, after the attempt's own report has been queued. The cool-down may have begun during the
 // attempt, so record may have to report the constraint at once. It does nothing on a nil receiver.
-func (c *remainders) record(service string, err error) {
+func (c *constraintReporter) record(service string, err error) {
 	if c == nil {
 		return
 	}
@@ -82,7 +82,7 @@ func (c *remainders) record(service string, err error) {
 }
 
 // reportLocked reports the refusal for a recommendation in its cool-down. c.mu must be held.
-func (c *remainders) reportLocked(state *remainder) {
+func (c *constraintReporter) reportLocked(state *constraintState) {
 	if state.refusal != nil && state.held != nil && c.isActing() {
 		report := proto.CloneOf(state.refusal)
 		report.Service, report.Revision, report.Agent = state.held.GetService(), state.held.GetRevision(), c.agent

@@ -49,7 +49,7 @@ type Actuator struct {
 	LargestNode *tidemarkv1.Size
 	Logger      *slog.Logger
 
-	notes memory // the agent's annotations for workloads that cannot store them; see notes.go
+	notes annotationMemory // the agent's annotations for workloads that cannot store them; see notes.go
 }
 
 // smallestSize returns the size of a service, or nil if it has no pods. If its pods differ, the smallest one counts.
@@ -68,13 +68,13 @@ func (a *Actuator) smallestSize(ctx context.Context, from reader, r *tidemarkv1.
 type step struct {
 	planner.Snapshot
 
-	actuator     *Actuator
-	controller   *Controller
-	isFromCaches bool             // see readFromCaches
-	hasSetNote   bool             // the step has written the note, so the snapshot may lack it
-	isConfirmed  bool             // see confirmWithServer
-	incomplete   []*pods.Workload // see readWorkloadsInTransit
-	evictions    int              // how many evictions had begun when the step read the kept room; see keptroom.go
+	actuator           *Actuator
+	controller         *Controller
+	isFromCaches       bool             // see readFromCaches
+	hasSetNote         bool             // the step has written the note, so the snapshot may lack it
+	isConfirmed        bool             // see confirmWithServer
+	workloadsInTransit []*pods.Workload // see readWorkloadsInTransit
+	evictions          int              // how many evictions had begun when the step read the kept room; see keptroom.go
 }
 
 // newStep reads what it takes to apply a recommendation.
@@ -121,7 +121,7 @@ func (k *Controller) stepFor(service planner.Service) *step {
 		Service: service, IsReported: a.reportedWorkload(service.Recommendation) != nil, Rejections: map[string]error{},
 		Agent: planner.Agent{ForceConflicts: a.ForceConflicts, DryRun: a.DryRun, LargestNode: pods.SizeFromAPI(a.LargestNode, nil)},
 	}}
-	k.describe(&s.Snapshot)
+	k.addStateTo(&s.Snapshot)
 	return s
 }
 
@@ -145,10 +145,10 @@ func (s *step) run(ctx context.Context) (planner.Decision, error) {
 		if err := action.Rejection(s.Rejections); err != nil {
 			return action, err
 		}
-		if action.NeedsServer && !s.confirm(ctx) {
+		if action.NeedsServer && !s.confirmWithServer(ctx) {
 			return action, wait(planner.PollInterval, "the server has yet to confirm the change")
 		}
-		if !s.shareStake(&action) {
+		if !s.publishCommitments(&action) {
 			s.readKeptRoom()
 			continue
 		}
@@ -178,7 +178,7 @@ func (s *step) checkMayWrite() error {
 }
 
 // confirmWithServer reports whether the step's recommendation is still valid, as Tidemark's server may have withdrawn it.
-func (s *step) confirm(ctx context.Context) bool {
+func (s *step) confirmWithServer(ctx context.Context) bool {
 	host := s.controller.sharer.host.Load()
 	s.isConfirmed = s.isConfirmed || host == nil || host.IsUpToDate(ctx, s.Recommendation)
 	return s.isConfirmed
@@ -206,7 +206,7 @@ func (s *step) readWhatIsNeeded(ctx context.Context, action *planner.Decision) (
 	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 {
 		return true, nil // The next decision may have other questions.
 	}
-	s.answer(ctx, action.Questions)
+	s.answerQuestions(ctx, action.Questions)
 	return len(action.Questions) > 0, nil
 }
 
@@ -221,7 +221,7 @@ func (s *step) isKnownNudge(action *planner.Decision) bool {
 // caches. Those lack parts of each object, so an obstacle might look different with the complete objects.
 func onlyWaits(action *planner.Decision) bool {
 	switch {
-	case len(action.Writes) > 0, action.Outcome == planner.Refuse, action.Remainder != nil:
+	case len(action.Writes) > 0, action.Outcome == planner.Refuse, action.Unapplied != nil:
 		return false
 	case action.NeedsAllPods, len(action.NeedsVolumes) > 0, len(action.Questions) > 0:
 		return false
@@ -231,12 +231,12 @@ func onlyWaits(action *planner.Decision) bool {
 }
 
 // toApplyResult converts the result of a step to the return values of ApplyWithLimits.
-func (s *step) report(action *planner.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
+func (s *step) toApplyResult(action *planner.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	// partial is the size after a change that a constraint has cut short. It is set if no source reports that size to the server.
 	var partial *tidemarkv1.Size
 	switch {
 	case err != nil:
-	case !action.IsOpen:
+	case !action.HasActiveChange:
 		err = wait(planner.BlockedInterval, "a newer recommendation holds it, or has another target")
 	case action.Outcome == planner.Done, action.Outcome == planner.Change && s.actuator.DryRun:
 		size, limits := action.Size.ToAPI(s.Workload)
@@ -253,7 +253,7 @@ func (s *step) report(action *planner.Decision, err error) (*tidemarkv1.Size, *t
 		if action.Outcome == planner.Refuse {
 			details.Outcome, details.Constraint = refused, action.Constraint
 		}
-		if rest := action.Remainder; rest != nil {
+		if rest := action.Unapplied; rest != nil {
 			details.Remainder = &agent.Error{Err: fmt.Errorf("%s: %s", s.Workload, rest.Reason), Outcome: refused, Constraint: rest.Constraint}
 		}
 		if details.Constraint != "" && !s.IsReported {

@@ -18,36 +18,36 @@ import (
 // however many side effects there are.
 
 // sideEffect is a change of a rendered object that no edit set intends.
-type harm struct {
+type sideEffect struct {
 	object *gitops.Object
 	what   string
 }
 
 // sideEffectKey identifies a side effect in all renderings, by its object and by the JSON pointer of the value that has changed. The
 // pointer is "" if the object is affected as a whole.
-type harmKey struct {
+type sideEffectKey struct {
 	object gitops.ID
 	at     string
 }
 
 // sideEffectSearch looks for the edit sets that have caused some side effects.
-type inquiry struct {
+type sideEffectSearch struct {
 	*prover
-	plans  []plan
-	harms  map[harmKey]harm
-	trials []trial
+	editSets    []editSet
+	sideEffects map[sideEffectKey]sideEffect
+	results     []subsetResult
 }
 
 // subsetResult holds the side effects of a rendering with a subset of the edit sets.
-type trial struct {
-	has   []bool // whether each edit set is in the subset
-	harms map[harmKey]harm
+type subsetResult struct {
+	has         []bool // whether each edit set is in the subset
+	sideEffects map[sideEffectKey]sideEffect
 }
 
 // attributeSideEffects returns the edit sets that cause side effects: a description of what each does wrong, by its index. It returns at
 // least one.
-func (p *prover) blame(ctx context.Context, sets []plan, sideEffects map[harmKey]harm) (map[int]string, error) {
-	q := &inquiry{prover: p, plans: sets, harms: sideEffects}
+func (p *prover) attributeSideEffects(ctx context.Context, sets []editSet, sideEffects map[sideEffectKey]sideEffect) (map[int]string, error) {
+	q := &sideEffectSearch{prover: p, editSets: sets, sideEffects: sideEffects}
 	isAffected, inRoot := map[string]bool{}, map[string][]int{}
 	for key := range sideEffects {
 		isAffected[key.object.Root()] = true
@@ -66,7 +66,7 @@ func (p *prover) blame(ctx context.Context, sets []plan, sideEffects map[harmKey
 		return nil, err
 	}
 	groups := slices.Collect(maps.Values(inRoot))
-	isFromElsewhere := len(q.trials[0].harms) > 0 || len(inRoot) < len(isAffected)
+	isFromElsewhere := len(q.results[0].sideEffects) > 0 || len(inRoot) < len(isAffected)
 	if isFromElsewhere {
 		groups = [][]int{all}
 	}
@@ -79,7 +79,7 @@ func (p *prover) blame(ctx context.Context, sets []plan, sideEffects map[harmKey
 		if isFromElsewhere {
 			suspects = all
 		}
-		for _, i := range q.culprits(key, suspects) {
+		for _, i := range q.findCauses(key, suspects) {
 			if failures[i] == "" || h.what > failures[i] { // The order of a map must not decide.
 				failures[i] = h.what
 			}
@@ -89,23 +89,23 @@ func (p *prover) blame(ctx context.Context, sets []plan, sideEffects map[harmKey
 }
 
 // try renders the repository with the edit sets for whose index has returns true, and records the side effects.
-func (q *inquiry) try(ctx context.Context, has func(index int) bool) error {
-	t := trial{has: make([]bool, len(q.plans))}
-	var sets []plan
-	for i, set := range q.plans {
+func (q *sideEffectSearch) try(ctx context.Context, has func(index int) bool) error {
+	t := subsetResult{has: make([]bool, len(q.editSets))}
+	var sets []editSet
+	for i, set := range q.editSets {
 		if has(i) {
 			t.has[i], sets = true, append(sets, set)
 		}
 	}
 	result, err := q.prover.try(ctx, sets)
-	t.harms = result.harms
-	q.trials = append(q.trials, t)
+	t.sideEffects = result.sideEffects
+	q.results = append(q.results, t)
 	return err
 }
 
 // tryParts renders subsets that tell the edit sets of each group apart. A side effect may have several causes, which subsets by bits cannot
 // separate. So if all groups are small, their members are tried one by one.
-func (q *inquiry) tryParts(ctx context.Context, groups [][]int) error {
+func (q *sideEffectSearch) tryParts(ctx context.Context, groups [][]int) error {
 	const mostSingly = 8
 	numbers, largest := map[int]int{}, 0
 	for _, group := range groups {
@@ -133,16 +133,16 @@ func (q *inquiry) tryParts(ctx context.Context, groups [][]int) error {
 
 // findCauses returns the suspects that no rendering has cleared of a side effect. If all are cleared, it takes several of them together. Of
 // several suspects, those count that edit a file of the affected object, if there are any.
-func (q *inquiry) culprits(key harmKey, suspects []int) []int {
-	clean := slices.DeleteFunc(slices.Clone(q.trials), func(t trial) bool {
-		return t.harms[key].object != nil || t.harms[harmKey{object: key.object}].object != nil
+func (q *sideEffectSearch) findCauses(key sideEffectKey, suspects []int) []int {
+	clean := slices.DeleteFunc(slices.Clone(q.results), func(t subsetResult) bool {
+		return t.sideEffects[key].object != nil || t.sideEffects[sideEffectKey{object: key.object}].object != nil
 	})
-	suspects = prefer(suspects, func(i int) bool { return !slices.ContainsFunc(clean, func(t trial) bool { return t.has[i] }) })
+	suspects = prefer(suspects, func(i int) bool { return !slices.ContainsFunc(clean, func(t subsetResult) bool { return t.has[i] }) })
 	if len(suspects) == 1 {
 		return suspects
 	}
-	files := q.harms[key].object.Files()
+	files := q.sideEffects[key].object.Files()
 	return prefer(suspects, func(i int) bool {
-		return slices.ContainsFunc(q.plans[i].edits, func(e edit) bool { return slices.Contains(files, e.source.path) })
+		return slices.ContainsFunc(q.editSets[i].edits, func(e edit) bool { return slices.Contains(files, e.source.path) })
 	})
 }

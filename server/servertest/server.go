@@ -32,10 +32,10 @@ type Server struct {
 
 // Start runs a server on an empty fleet, without a network: it may be used in testing/synctest. It stops with the test.
 // Like that of Listen, it does not look for agents, as it would then evaluate services that the test has not asked for.
-// Both have the default brake. To scale down more than ten services at once, pass [server.BrakeOff] to StartOn.
+// Neither has a brake, so every recommended scale-down is a target at once.
 func Start(tb testing.TB) *Server {
 	tb.Helper()
-	return StartOn(tb, NewTables(), server.Config{WithoutAgents: true})
+	return StartOn(tb, NewTables(), server.Config{WithoutAgents: true, Brake: server.BrakeOff})
 }
 
 // StartOn runs a server on tables that exist, without a network.
@@ -58,7 +58,7 @@ func Listen(tb testing.TB) *Server {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	s := run(tb, NewTables(), server.Config{WithoutAgents: true}, listener)
+	s := run(tb, NewTables(), server.Config{WithoutAgents: true, Brake: server.BrakeOff}, listener)
 	s.Target = listener.Addr().String()
 	s.connect(tb)
 	return s

@@ -11,4 +11,6 @@
 //	gitops      finds out what a repository deploys, by rendering it as Kustomize, Flux, Argo CD and Helmfile would
 //	helmchart   renders a Helm chart
 //	yamledit    changes values in a YAML file, and keeps every other byte
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package export

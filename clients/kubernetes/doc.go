@@ -50,4 +50,6 @@
 // Groups, which are copies of a workload with another size:
 //
 //   - groups.go creates, scales and deletes them. groups_deployment.go and groups_tidb.go know the two kinds that can be copied.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package kubernetes

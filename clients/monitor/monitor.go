@@ -1,5 +1,7 @@
 // Package monitor makes the state of a component visible: its problems in `tidemark status`, and its metrics and probes over HTTP. A
 // component is a source, which sends data to the server, or an agent, which applies the server's recommendations.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package monitor
 
 import (

@@ -3,6 +3,8 @@
 //
 // A relay is responsible for the services that an object of that autoscaler selects. A service is one container of one workload. The relay
 // reads their present size from the cluster.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package relay
 
 import (

@@ -4,6 +4,8 @@
 //
 // The server has no access to the cluster, so a source, which sends it the cluster's data, runs a Reporter. The Kubernetes agent runs one
 // too, for the Events alone, as an installation may have no source that reaches the cluster.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package teamview
 
 import (

@@ -12,6 +12,8 @@
 //
 // A CPU limit cuts usage off. Demand above it is throttled all the time and lost, and demand below it is never throttled. Signals
 // come from the sources' own detector, so temporary CPU follows half a minute after a shortage begins, also within a sample.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package backtest
 
 import (

@@ -7,6 +7,8 @@
 //
 // In doubt, a change counts as Tidemark's. A raise that was taken for a person's would lift the caps on further raises, and would stay
 // for 8 days.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package follow
 
 import (

@@ -1,5 +1,7 @@
 // Package labelname declares the labels that sources give to services, and matches Kubernetes label names with those that
 // kube-state-metrics exports.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package labelname
 
 import (

@@ -1,4 +1,6 @@
 // Package policy reads the policy file, which says how each service is sized.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package policy
 
 import (

@@ -2,6 +2,8 @@
 //
 // reason.go names the codes, and codes.go says all that is known of each. docs/reference/reasons.md and the console's reasons.json are
 // generated from there.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package reason
 
 // Why a size is recommended.

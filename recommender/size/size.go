@@ -1,4 +1,6 @@
 // Package size describes how big a service is: the CPU and memory of each replica, and the number of replicas.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package size
 
 import (

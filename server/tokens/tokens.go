@@ -1,4 +1,6 @@
 // Package tokens reads and writes the file that says who may call the server.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package tokens
 
 import (

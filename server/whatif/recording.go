@@ -1,5 +1,7 @@
 // Package whatif applies other policies to the history in ClickHouse: for a backtest of the fleet, a comparison of two policy files,
 // or the simulation of one service. It changes nothing.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package whatif
 
 import (

@@ -1,4 +1,6 @@
 // Package cron requests evaluations on the schedules in a file, with the semantics of Jobs and CronJobs.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package cron
 
 import (

@@ -1,4 +1,6 @@
 // Package external fetches advice from an outside recommender.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package external
 
 import (

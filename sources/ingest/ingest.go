@@ -1,5 +1,7 @@
 // Package ingest is the sources' client of IngestService. It splits writes into calls that the server accepts, collects what the
 // server rejects, and reads lists page by page.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package ingest
 
 import (

@@ -3,6 +3,8 @@
 // Two readers move forward in time, each at its own pace: one for usage, and one for sizes and signals. So a usage query that is
 // slow or fails does not delay an OOM kill. A third looks for shortages of CPU. They share a catalog, which maps containers to
 // services.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package prometheus
 
 import (

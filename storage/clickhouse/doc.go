@@ -58,4 +58,6 @@
 //   - timeline.go, resizes.go: the past of one service, and the recent resizes of all.
 //   - savings.go, totals.go, pools.go: savings, the totals of tenants, and node pools.
 //   - session.go, script.go: `tidemark sql`.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package clickhouse

@@ -9,6 +9,8 @@
 // It has one user. Values of type DateTime come in UTC, whatever zone their column has. An asynchronous INSERT is done
 // at once. Left out are HTTP, external tables and scalars, server logs, and columns of types JSON, Dynamic, Variant and AggregateFunction.
 // For TLS, give [Server.Serve] a listener that speaks it.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package engine
 
 import (

@@ -23,4 +23,6 @@
 //	sourceignore.go    the files that a source of Flux leaves out
 //	scripts.go         the charts that scripts install, and the files that they write
 //	save.go            replacing files, all or none
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package gitops

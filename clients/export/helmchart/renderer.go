@@ -2,6 +2,8 @@
 //
 // A template is a program, and Go can neither stop one nor bound its memory. So templates run in a second process of this executable,
 // which ends itself at a limit. They have no function that reads a file, the environment, a cluster or the network.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package helmchart
 
 import (

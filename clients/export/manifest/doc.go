@@ -21,4 +21,6 @@
 //
 // A marker (markers.go, markedamounts.go) is a comment by which the owner says where a size belongs. It takes the place of the match and
 // the proof. The text for the pull request is in text.go, summary.go and leftout.go.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package manifest

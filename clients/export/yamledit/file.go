@@ -1,5 +1,7 @@
 // Package yamledit changes values in a YAML file, and leaves every other byte as it is. An encoder cannot do that, as it
 // indents, quotes and wraps in its own way.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package yamledit
 
 import (

@@ -5,6 +5,8 @@
 // from when the agent, which limits the rate of changes, calls Apply, until the workload has the target or the server withdraws it. At all
 // other times the metric reports the workload's present replicas, so that nothing changes. The exception is a number that the autoscaler
 // has set although nobody asked for it (see noticeDrift).
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package keda
 
 import (

@@ -4,6 +4,8 @@
 // A status never expires, and VPA acts on it whatever its conditions say. So the status has Tidemark's target (the size to apply now) only
 // for a limited time: from when the agent, which limits the rate of changes, calls ApplyWithLimits, until the server withdraws the target.
 // At all other times the status repeats the present requests of the pods, which new pods then get too.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package vpa
 
 import (

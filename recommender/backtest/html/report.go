@@ -1,5 +1,7 @@
 // Package html renders the results of backtests as a page with charts that can be zoomed. The page is one file and loads no
 // others. uPlot draws the charts; it lies in the folder uplot with its licence.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package html
 
 import (

@@ -1,4 +1,6 @@
 // Package external follows the advice of an outside recommender. It asks nobody: the advice is part of the history.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package external
 
 import (

@@ -1,6 +1,8 @@
 // Package threshold adds replicas when use has been above a threshold for a while, and removes one when it has been below
 // another. It is the rule of the TiDB operator's TidbClusterAutoScaler. Under a policy with groups it changes those (groups.go).
 // Otherwise it changes the service's own replicas, and the intervals between changes are the policy's cool-downs.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package threshold
 
 import (

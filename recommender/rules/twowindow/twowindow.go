@@ -2,6 +2,8 @@
 // in a large one. It grows in one step to the longer-term peak, and shrinks as soon as the small window allows it.
 //
 // Source: ClickHouse, "Smarter Auto-Scaling for ClickHouse: The Two-Window Approach", March 2026.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package twowindow
 
 import (

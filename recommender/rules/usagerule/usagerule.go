@@ -1,4 +1,6 @@
 // Package usagerule sizes a service by what it used in the last days.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package usagerule
 
 import (

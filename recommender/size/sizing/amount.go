@@ -1,5 +1,7 @@
 // Package sizing has the one type for the request and the limit of a resource. The recommender, the sources, the export and the agent
 // all use it, so it knows only numbers.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package sizing
 
 import "math"

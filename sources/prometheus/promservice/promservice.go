@@ -1,4 +1,6 @@
 // Package promservice finds the Prometheus of a cluster among its Services, and reaches it through the API server.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package promservice
 
 import (

@@ -6,6 +6,8 @@
 //	restore/partial/          a backup that is being unpacked
 //	restore/staged/           a verified backup, which replaces clickhouse/ once that is not in use
 //	replaced-TIME/clickhouse/ what a restore has replaced
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package datadir
 
 import (

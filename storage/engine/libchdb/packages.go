@@ -1,4 +1,6 @@
 // Package libchdb downloads the library of the embedded ClickHouse, which its makers publish as npm packages.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package libchdb
 
 import (

@@ -1,4 +1,6 @@
 // Package npmconfig downloads from the registry that npm would use, with npm's settings but without npm.
+//
+// This package is not part of Tidemark's stable API, and may change in any release.
 package npmconfig
 
 import (

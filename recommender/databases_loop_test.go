@@ -11,7 +11,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// engine is a database in a closed loop. Amounts are in MiB.
+// engine is a simulated database in a closed loop: it gets the recommended memory, and what it then uses depends on that memory.
+// Amounts are in MiB.
 type engine struct {
 	base, wanted int64 // resident memory beside its setting, and within it
 	data, hot    int64
@@ -38,8 +39,8 @@ func drawEngine(t *rapid.T, limit int64) *engine {
 	return e
 }
 
-// run has the engine run for a while at its present size, and reports whether it is in trouble.
-func (e *engine) run(c *container, length time.Duration) (inTrouble bool) {
+// run has the engine run for a while at its present size, and reports whether it is short of memory.
+func (e *engine) run(c *container, length time.Duration) (isShort bool) {
 	limit := c.Limits.MemoryBytes / mib
 	setting, held := e.fixed+int64(e.share*float64(limit)), e.wanted
 	if setting > 0 {
@@ -78,21 +79,21 @@ func TestNoDatabaseGrowsPastItsCapsOrSwings(t *testing.T) {
 		hurt, reversals, wasHealthy := map[int64]bool{}, 0, !e.run(c, slot)
 		anchor := limit // what a person, a kill or a refusal has set
 		for end, step := c.Now.Add(30*day), slot; c.Now.Before(end); {
-			before, inTrouble := c.Limits.MemoryBytes/mib, e.run(c, step)
+			before, isShort := c.Limits.MemoryBytes/mib, e.run(c, step)
 			after := c.apply()
 			if n := len(c.Signals); n > 0 && c.Signals[n-1].MemoryBytes == before*mib && after > before {
 				require.LessOrEqual(t, after, 8*limit, "%v", c.Changes)
 				anchor = max(anchor, after)
 			}
 			require.LessOrEqual(t, after, 8*anchor, "%v", c.Changes)
-			require.False(t, after < before && (inTrouble || hurt[after]), "it returns to a size that has hurt: %v", c.Changes)
+			require.False(t, after < before && (isShort || hurt[after]), "it returns to a size that has hurt: %v", c.Changes)
 			if n := len(c.Changes); after > before && n > 2 && c.Changes[n-3].Size.MemoryBytes > c.Changes[n-2].Size.MemoryBytes {
 				reversals++
 			}
-			if wasHealthy && inTrouble {
+			if wasHealthy && isShort {
 				require.Greater(t, after, before, "a scale-down that hurts is undone at once: %v: %+v", c.Changes, c.decide())
 			}
-			hurt[before] = hurt[before] || inTrouble
+			hurt[before] = hurt[before] || isShort
 			step = 12 * time.Hour
 			if after != before {
 				step = slot

@@ -52,12 +52,12 @@ func (c *container) idle(length time.Duration) {
 	c.Usage = c.Since(c.Now.Add(-recommender.Window))
 }
 
-func (c *container) addTrouble(kind recommender.IncidentKind, replica string, bytes int64) {
+func (c *container) addIncident(kind recommender.IncidentKind, replica string, bytes int64) {
 	c.Incidents = append(c.Incidents, recommender.Incident{Kind: kind, Time: c.Now, Replica: replica, MemoryBytes: bytes})
 }
 
 func (c *container) thrash(readsPerCPUSecond float64) {
-	c.addTrouble(recommender.IncidentThrashing, "", c.Limits.MemoryBytes)
+	c.addIncident(recommender.IncidentThrashing, "", c.Limits.MemoryBytes)
 	c.Incidents[len(c.Incidents)-1].ReadsPerCPUSecond = readsPerCPUSecond
 }
 
@@ -296,7 +296,7 @@ func TestOnlyRepeatedCrashesHoldMemory(t *testing.T) {
 			c := newDatabase(2048, 1000, 0)
 			for _, replica := range test.replicas {
 				c.idle(test.apart)
-				c.addTrouble(recommender.IncidentCrash, string(replica), 0)
+				c.addIncident(recommender.IncidentCrash, string(replica), 0)
 			}
 			require.Equal(t, test.holds, c.decide().Recommended.MemoryBytes == 2*gib, "%+v", c.decide())
 			c.idle(recommender.Window)
@@ -309,7 +309,7 @@ func TestEvictionRaisesTheRequestOfTheCulpritOnly(t *testing.T) {
 	for seen, want := range map[int64]int64{0: 1024, 3072: 3072, 1 << 30: 8192} {
 		c := newDatabase(1024, 500, 0)
 		c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes = 0, 0
-		c.addTrouble(recommender.IncidentEviction, "", seen*mib)
+		c.addIncident(recommender.IncidentEviction, "", seen*mib)
 		d := c.decide()
 		require.Equal(t, want, d.Target.MemoryBytes/mib)
 		require.Equal(t, seen > 0, d.IsRescue())
@@ -317,14 +317,14 @@ func TestEvictionRaisesTheRequestOfTheCulpritOnly(t *testing.T) {
 	}
 }
 
-func TestTroubleOnProbationBringsTheSizeBack(t *testing.T) {
+func TestIncidentOnProbationBringsTheSizeBack(t *testing.T) {
 	for name, hurt := range map[string]func(*container){
 		"kill": (*container).kill, "refusal": (*container).refuse, "thrashing": func(c *container) { c.thrash(0) },
-		"eviction": func(c *container) { c.addTrouble(recommender.IncidentEviction, "", 700*mib) },
+		"eviction": func(c *container) { c.addIncident(recommender.IncidentEviction, "", 700*mib) },
 		"crash loop": func(c *container) {
-			c.addTrouble(recommender.IncidentCrash, "a", 0)
+			c.addIncident(recommender.IncidentCrash, "a", 0)
 			c.wait(time.Minute)
-			c.addTrouble(recommender.IncidentCrash, "a", 0)
+			c.addIncident(recommender.IncidentCrash, "a", 0)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -334,7 +334,7 @@ func TestTroubleOnProbationBringsTheSizeBack(t *testing.T) {
 			late.Starts = []time.Time{late.Now}
 			late.idle(25 * time.Hour)
 			hurt(late)
-			require.Less(t, late.apply(), int64(1100), "after its probation, trouble gets the usual answer")
+			require.Less(t, late.apply(), int64(1100), "after its probation, an incident gets the usual answer")
 
 			c := newDatabase(4096, 512, 0)
 			require.EqualValues(t, 640, c.apply())
@@ -361,7 +361,7 @@ func TestBurstableDatabaseKeepsItsLimitAndGetsItsRequestBackAfterAnEviction(t *t
 	}{
 		"nothing": {func(*container) {}, 640, 4096},
 		// A limit that is above its request stays so, by at least one step.
-		"eviction": {func(c *container) { c.addTrouble(recommender.IncidentEviction, "", 700*mib) }, 4096, 4096 + 64},
+		"eviction": {func(c *container) { c.addIncident(recommender.IncidentEviction, "", 700*mib) }, 4096, 4096 + 64},
 		// The limit becomes 1.2 times the one that it hit, and the request rises by the same factor. Both are rounded up.
 		"kill": {(*container).kill, 832, 4928},
 	} {
@@ -399,9 +399,9 @@ func TestProbationLastsUntilAReplicaHasStartedAndRunForADay(t *testing.T) {
 				c.Starts = append(c.Starts, c.Now.Add(after))
 			}
 			c.idle(test.fails)
-			c.addTrouble(recommender.IncidentCrash, "a", 0)
+			c.addIncident(recommender.IncidentCrash, "a", 0)
 			c.wait(10 * time.Second)
-			c.addTrouble(recommender.IncidentCrash, "a", 0)
+			c.addIncident(recommender.IncidentCrash, "a", 0)
 			d := c.decide()
 			require.Equal(t, test.reverted, d.IsRescue(), "%+v", d)
 			require.Equal(t, test.reverted, c.apply() == 8192)
@@ -458,8 +458,8 @@ func TestWhatTheSourceOfUsageLacksCountsBesideTheLabels(t *testing.T) {
 	c.setCPU(2000)
 	c.Pods.Stateful = false
 	require.Equal(t, "100m CPU, 640Mi, 3 replicas", c.decide().Target.String())
-	c.addTrouble(recommender.IncidentSharedUnknown, "", 0)
-	c.addTrouble(recommender.IncidentThrottlingUnknown, "", 0)
+	c.addIncident(recommender.IncidentSharedUnknown, "", 0)
+	c.addIncident(recommender.IncidentThrottlingUnknown, "", 0)
 	require.Equal(t, "2 CPU, 4Gi, 3 replicas", c.decide().Target.String())
 }
 
@@ -467,7 +467,7 @@ func TestOldCrashLoopIsNotBlamedOnAScaleDown(t *testing.T) {
 	c := newDatabase(4096, 512, 0)
 	for i := range 6 {
 		c.idle(time.Hour)
-		c.addTrouble(recommender.IncidentCrash, "a", 0)
+		c.addIncident(recommender.IncidentCrash, "a", 0)
 		if i == 2 {
 			c.set(1024, 1024, recommender.OriginOwner)
 		}

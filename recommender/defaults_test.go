@@ -229,7 +229,7 @@ func TestSidecarGetsFineStepsOfCPUUnderItsLimit(t *testing.T) {
 func TestNoLimitFallsByDefaultUnlessThePodIsGuaranteedOrASettingIsAShareOfIt(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		_, h := drawService(t)
-		h.Pins, h.Releases = nil, nil // A person's size, and the way back from it or from a bad release, includes the limit.
+		h.Pins, h.Releases = nil, nil // A person's size, and the revert of it or of a bad release, includes the limit.
 		for i := range h.Changes {
 			h.Changes[i].CPUCause, h.Changes[i].MemoryCause = "", ""
 		}

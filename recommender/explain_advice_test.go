@@ -94,7 +94,7 @@ func TestHeapGetsNoAdviceInDoubt(t *testing.T) {
 		},
 		"an old full heap":   func(c *container) { c.Signals = []recommender.Signal{{Time: daysAgo(c, 30), MemoryBytes: 6 * gib}} },
 		"an observed kill":   func(c *container) { c.policy.Signals.Kill = recommender.ModeObserveOnly; c.kill() },
-		"one crash":          func(c *container) { c.addTrouble(recommender.IncidentCrash, "a", 0) },
+		"one crash":          func(c *container) { c.addIncident(recommender.IncidentCrash, "a", 0) },
 		"a cache":            func(c *container) { c.Settings[0].Heap = false },
 		"data":               func(c *container) { c.Pods.Stateful = true },
 		"a share":            func(c *container) { c.Settings[0].Mode = recommender.SettingFollows },

@@ -43,30 +43,30 @@ type claim struct {
 // claims judges by the policy and the history alone, and by nothing that the recommender has concluded from them.
 func claims(p *recommender.Policy, h *recommender.History, r size.Resource) []claim {
 	has := h.Current.Get(r)
-	troubled := func(kinds ...recommender.IncidentKind) bool {
+	hadIncident := func(kinds ...recommender.IncidentKind) bool {
 		return slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool { return slices.Contains(kinds, t.Kind) })
 	}
 	signalled := func(kill bool) bool {
 		return slices.ContainsFunc(h.Signals, func(s recommender.Signal) bool { return s.Kill == kill })
 	}
-	wasThrottled := troubled(cpuShortages...) || slices.ContainsFunc(h.Usage, func(s recommender.Slot) bool {
+	wasThrottled := hadIncident(cpuShortages...) || slices.ContainsFunc(h.Usage, func(s recommender.Slot) bool {
 		return s.ThrottledSeconds > 0 || !s.ThrottlingKnown
 	})
 	wasLent := slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} })
-	wasPlanned := len(h.Pins) > 0 || slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return reason.IsOverride(c.MemoryCause) })
+	hadOverride := len(h.Pins) > 0 || slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return reason.IsOverride(c.MemoryCause) })
 	advises := func(direction int64) bool { return h.Advice != nil && direction*(h.Advice.Size.Get(r)-has) > 0 }
 	return []claim{
 		{`it was OOM-killed at \S+$`, "memory", "raised", signalled(true)},
 		{`it ran out of memory at`, "memory", "raised", signalled(false)},
 		{`it was about to run out of memory`, "memory", "raised", len(h.NearLimit) > 0},
-		{`it was evicted for`, "memory", "raised", troubled(recommender.IncidentEviction)},
-		{`it (was thrashing|has thrashed) for`, "memory", "raised", troubled(recommender.IncidentThrashing)},
+		{`it was evicted for`, "memory", "raised", hadIncident(recommender.IncidentEviction)},
+		{`it (was thrashing|has thrashed) for`, "memory", "raised", hadIncident(recommender.IncidentThrashing)},
 		{`its setting `, "memory", "raised", len(h.Settings) > 0},
 		{`its usage (reached|came close)`, "memory", "raised", true},
 		{`it used at most`, "memory", "lowered", true},
 		{`.* after the last scale-down|an earlier scale-down`, "memory CPU", "raised", len(h.Changes) > 1},
 		{`it was (about to be )?throttled`, "CPU", "raised", wasThrottled},
-		{`it waited for CPU`, "CPU", "raised", troubled(recommender.IncidentStarved)},
+		{`it waited for CPU`, "CPU", "raised", hadIncident(recommender.IncidentStarved)},
 		{`it used .* when it was busy|it has short peaks|its recent load`, "CPU", "raised", true},
 		{`its HPA would otherwise need`, "CPU", "raised", h.Autoscaler.ByCPU},
 		{`its HPA aims at .* of the memory request`, "memory", "raised", h.Autoscaler.ByMemory},
@@ -77,7 +77,7 @@ func claims(p *recommender.Policy, h *recommender.History, r size.Resource) []cl
 		{`the outside recommender advises`, "", "raised", advises(1)},
 		{`the outside recommender advises`, "", "lowered", advises(-1)},
 		{`it is pinned`, "", "", len(h.Pins) > 0 && h.Pins[0].Size.Get(r) > 0},
-		{`a pin or the policy's hours have ended`, "", "", wasPlanned},
+		{`a pin or the policy's hours have ended`, "", "", hadOverride},
 		{`the policy has a minimum for these hours`, "", "raised", len(p.MinHours) > 0 && p.MinHours[0].Size.Get(r) > has},
 		{`(the policy gives|its team asks for) at least`, "", "raised", p.Min.Get(r) > has},
 		{`the policy allows at most`, "", "lowered", largest(p).Get(r) < has},

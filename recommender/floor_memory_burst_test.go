@@ -82,7 +82,7 @@ func (s *service) idle(length time.Duration, use func(limit int64) recommender.S
 	}
 }
 
-func TestBurstableLimitSettlesForACacheAndFollowsRealGrowth(t *testing.T) {
+func TestBurstableLimitStopsGrowingForACacheAndFollowsRealGrowth(t *testing.T) {
 	cache := bursting(t)
 	fill := func(limit int64) recommender.Slot { return recommender.Slot{MemoryBytes: limit * 9 / 10} }
 	cache.burst(t, day, fill)

@@ -16,7 +16,8 @@ import (
 
 const mib = int64(1 << 20)
 
-// container is a service whose limits are known, under the default policy.
+// container is the harness of most tests in this package: the history of a service whose limits are known, and its policy, which is the
+// default one at first. Its methods, here and in other files, add events to the history, let time pass, and ask for a decision.
 type container struct {
 	recommender.History
 	policy recommender.Policy

@@ -50,7 +50,7 @@ func TestRecentLoadAloneAsksForNoEvaluationBeforeTheNextSweep(t *testing.T) {
 	require.True(t, d.Expires.IsZero() || d.Expires.After(deciding(d, size.CPU).End), d.Expires)
 }
 
-func TestNoReplicaIsRemovedFromAServiceInTrouble(t *testing.T) {
+func TestNoReplicaIsRemovedFromAServiceWithRecentIncidents(t *testing.T) {
 	for name, happens := range map[string]func(*container){
 		"crashes":      func(c *container) { signs["crash"](c); signs["crash"](c) },
 		"OOM kills":    func(c *container) { kills(&c.History, gib, 3) },
@@ -80,7 +80,7 @@ func (c *container) signalCPU(kind recommender.IncidentKind, millis int64) {
 	c.Incidents = append(c.Incidents, recommender.Incident{Kind: kind, Time: c.Now, CPUMillis: millis})
 }
 
-func TestWayBackToTheOwnersMemoryHasNoCap(t *testing.T) {
+func TestReturnToTheOwnersMemoryHasNoCap(t *testing.T) {
 	for name, test := range map[string]struct {
 		sign   func(*container)
 		origin recommender.Origin

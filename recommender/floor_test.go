@@ -27,9 +27,9 @@ var signs = map[string]func(*container){
 	"near the limit": func(c *container) {
 		c.NearLimit = append(c.NearLimit, recommender.Signal{Time: c.Now, MemoryBytes: c.capacity()})
 	},
-	"thrashing": func(c *container) { c.addTrouble(recommender.IncidentThrashing, "", c.capacity()) },
-	"eviction":  func(c *container) { c.addTrouble(recommender.IncidentEviction, "", c.Current.MemoryBytes*5/4) },
-	"crash":     func(c *container) { c.addTrouble(recommender.IncidentCrash, "db-0", 0) },
+	"thrashing": func(c *container) { c.addIncident(recommender.IncidentThrashing, "", c.capacity()) },
+	"eviction":  func(c *container) { c.addIncident(recommender.IncidentEviction, "", c.Current.MemoryBytes*5/4) },
+	"crash":     func(c *container) { c.addIncident(recommender.IncidentCrash, "db-0", 0) },
 }
 
 // deciding returns the floor that decides a resource, or the zero value.

@@ -15,6 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file draws random policies and histories for the property tests, which use the library rapid. Most of them call drawService,
+// which combines the other functions.
+
 const (
 	gib  = int64(1 << 30)
 	day  = 24 * time.Hour
@@ -87,7 +90,7 @@ func drawHistory(t *rapid.T) *recommender.History {
 		h.Signals = append(h.Signals, recommender.Signal{Time: at, Kill: rapid.Bool().Draw(t, "kill"), MemoryBytes: sizeAt(h, at).MemoryBytes})
 	}
 	slices.SortFunc(h.Signals, func(a, b recommender.Signal) int { return a.Time.Compare(b.Time) })
-	drawTrouble(t, h)
+	drawIncidents(t, h)
 	drawDatabase(t, h)
 	return h
 }
@@ -102,8 +105,8 @@ func drawTimes(t *rapid.T, h *recommender.History, name string) (times []time.Ti
 	return times
 }
 
-// drawTrouble adds near-limit signals, crashes, evictions and thrashing.
-func drawTrouble(t *rapid.T, h *recommender.History) {
+// drawIncidents adds near-limit signals, crashes, evictions and thrashing.
+func drawIncidents(t *rapid.T, h *recommender.History) {
 	for _, at := range drawTimes(t, h, "near-limit signals") {
 		h.NearLimit = append(h.NearLimit, recommender.Signal{Time: at, MemoryBytes: sizeAt(h, at).MemoryBytes})
 	}
@@ -195,9 +198,9 @@ func drawRareFacts(t *rapid.T, h *recommender.History) {
 	}
 }
 
-// drawPlans adds minimums for certain hours, and pins that are in force, have ended or are to come. Of some services without
+// drawOverrides adds minimums for certain hours, and pins that are in force, have ended or are to come. Of some services without
 // a pin, the minimum is their team's.
-func drawPlans(t *rapid.T, p *recommender.Policy, h *recommender.History) {
+func drawOverrides(t *rapid.T, p *recommender.Policy, h *recommender.History) {
 	drawAmounts := func(name string) (amounts size.Size) {
 		all := drawSize(t, name)
 		for _, r := range rapid.SliceOfN(rapid.SampledFrom(size.Resources[:]), 1, 3).Draw(t, name+" resources") {
@@ -252,7 +255,7 @@ func drawService(t *rapid.T) (*recommender.Policy, *recommender.History) {
 	drawAuthors(t, h)
 	drawSurge(t, h)
 	drawRareFacts(t, h)
-	drawPlans(t, p, h)
+	drawOverrides(t, p, h)
 	p.Limits = rapid.SampledFrom([]recommender.LimitsMode{"", "", recommender.LimitsRatio}).Draw(t, "limits")
 	p.PageCache = rapid.SampledFrom([]recommender.PageCacheMode{"", "keep", "ignore", "probe"}).Draw(t, "page_cache")
 	p.Disruption = rapid.SampledFrom([]recommender.Disruption{"rolling", "restart", "none"}).Draw(t, "disruption")

@@ -58,7 +58,7 @@ func targets(d recommender.Decision) string {
 	return strings.Join(counts, " ")
 }
 
-func TestGroupPlans(t *testing.T) {
+func TestDecisionsAboutGroups(t *testing.T) {
 	type history = *recommender.History
 	const (
 		outside = `rule: external, groups: {templates: [{name: small, cpu: 1, memory: 4Gi, max_replicas: 4}]}`
@@ -171,7 +171,7 @@ func TestHoldsAndTheBrakeKeepGroups(t *testing.T) {
 	require.Equal(t, recommender.StateHeld, out.State)
 }
 
-// Under any steady load and bounds, the plan comes to rest within them, and never goes back on its way.
+// Under any steady load and bounds, the replicas of the groups stop changing within the bounds, and never return to an earlier state.
 func TestGroupsSettle(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		low := rapid.Int64Range(0, 6).Draw(t, "min")

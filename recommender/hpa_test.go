@@ -195,7 +195,7 @@ func TestCPUUnderAnAutoscaler(t *testing.T) {
 		"a daily burst":                   {onCPU(70, 3, 20), burst, nil, 600, 1700},
 		"a daily burst and a low maximum": {onCPU(70, 3, 4), burst, nil, 2000, 2000},
 		"a wave that it scales for":       {onCPU(70, 3, 30), wave(900, 4400), nil, 1000, 1700},
-		"it never rests":                  {onCPU(70, 2, 40), wave(9000, 20000), nil, 2000, 2000},
+		"it is never at its minimum":      {onCPU(70, 2, 40), wave(9000, 20000), nil, 2000, 2000},
 		"spikes within each slot":         {onCPU(70, 3, 30), flat(900), func(w *web) { w.spike = 4 }, 1200, 1400},
 		"no room for twice the load":      {onCPU(90, 5, 6), flat(4500), nil, 1650, 1800},
 		"a sidecar above the target":      {onCPU(50, 3, 12), flat(600), func(w *web) { w.withSidecar(100, 300) }, 1200, 1450},

@@ -12,7 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Nothing feeds itself: these services use more because they have more, or because they have just been given more.
+// These tests check that a raise does not cause the next one. Their services use more because they have more, or because they have
+// just been given more. The harness, the type service, is at the end of the file.
 
 func TestServiceThatFillsItsMemoryDoesNotGrowWithoutEnd(t *testing.T) {
 	testenv.Slow(t)
@@ -75,12 +76,12 @@ func TestServiceWithSteadyLoadSettles(t *testing.T) {
 			return min(cpu, had.CPUMillis), min(memory, had.MemoryBytes)
 		}
 		s.live(13*day, use)
-		settled := s.history.Current
+		stable := s.history.Current
 
 		s.live(9*day, use)
 
-		require.Equal(t, settled, s.history.Current, "%v", s.history.Changes)
-		require.GreaterOrEqual(t, settled.CPUMillis, cpu, "%v", s.history.Changes)
+		require.Equal(t, stable, s.history.Current, "%v", s.history.Changes)
+		require.GreaterOrEqual(t, stable.CPUMillis, cpu, "%v", s.history.Changes)
 	})
 }
 
@@ -216,7 +217,7 @@ func drawUsePolicy(t *rapid.T) *recommender.Policy {
 	}
 }
 
-// service is one that gets what is recommended.
+// service is a simulated service in a closed loop: it gets the recommended size, and its later usage may depend on that size.
 type service struct {
 	policy  *recommender.Policy
 	history *recommender.History

@@ -33,11 +33,11 @@ func (c *container) had(memory int64, ago time.Duration) {
 // manualCases are keyed by the beginning of their rows.
 func manualCases() map[string]manualCase {
 	type setting = recommender.Setting
-	thrashedAt4 := func(c *container) { c.had(4, 0); c.addTrouble(recommender.IncidentThrashing, "", 4*gib) }
+	thrashedAt4 := func(c *container) { c.had(4, 0); c.addIncident(recommender.IncidentThrashing, "", 4*gib) }
 	killedAt4 := func(c *container) { c.had(4, 0); c.killAt(4 * gib) }
 	evicted := func(c *container) {
 		c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes = 0, 0
-		c.addTrouble(recommender.IncidentEviction, "", 10*gib)
+		c.addIncident(recommender.IncidentEviction, "", 10*gib)
 	}
 	throttled := func(slots int) func(*container) { return func(c *container) { throttle(&c.History, slots, 400) } }
 	uses := func(memory int64) func(*container) {
@@ -92,7 +92,7 @@ func manualCases() map[string]manualCase {
 		"The policy [probes]":        {8 * gib, 0, func(c *container) { cache(&c.History, 6*gib); c.policy.PageCache = "probe" }},
 		"An engine has a fixed":      {15 * gib, 0, func(c *container) { c.report(setting{Bytes: 12 * gib}) }},
 		"A setting is unknown":       {8 * gib, 0, func(c *container) { c.Pods = recommender.Pods{Known: true, Engine: "Redis"} }},
-		"A replica waits for direct": {8 * gib, 0, func(c *container) { c.addTrouble(recommender.IncidentDirectReads, "", 0) }},
+		"A replica waits for direct": {8 * gib, 0, func(c *container) { c.addIncident(recommender.IncidentDirectReads, "", 0) }},
 		"An init container":          {6 * gib, 0, func(c *container) { c.Pods.Reserved[size.Memory].Amount = 6 * gib }},
 		"A placeholder":              {4000, 0, func(c *container) { makePlaceholder(&c.History) }},
 		"A sidecar":                  {4000, 0, func(c *container) { c.policy.UnnamedSidecar = "envoy" }},

@@ -41,7 +41,7 @@ func TestNoSettingOfATeamLimitsAPin(t *testing.T) {
 	}
 }
 
-func TestPinOverrulesATeamsModeOnlyForItselfAndItsWayBack(t *testing.T) {
+func TestPinOverrulesATeamsModeOnlyForItselfAndItsRevert(t *testing.T) {
 	c := newDatabase(4096, 100, 0)
 	c.setCPU(4000)
 	before := c.Current

@@ -198,7 +198,7 @@ func TestUndoTakesBackOneWholeChangeOfOurs(t *testing.T) {
 		"minutes after one of both resources": {func(c *container) []recommender.PastTarget {
 			return append(follow(c, time.Hour, has(0.1, 6, 2)), follow(c, 3*time.Minute, has(0.1, 4, 2))...)
 		}, has(0, 6, 0)},
-		"a raise in place of the pending rest": {func(c *container) []recommender.PastTarget {
+		"a raise in place of the unapplied part": {func(c *container) []recommender.PastTarget {
 			first := follow(c, time.Hour, has(0.1, 8, 2))
 			first[0].Target = has(0.1, 4, 2)
 			return append(first, follow(c, 3*time.Minute, has(0.1, 10, 2))...)
@@ -256,7 +256,7 @@ func TestPinBelowTheKnownNeedHasToBeForced(t *testing.T) {
 	}
 }
 
-func TestRefusalOfAPinNamesTheTroubleAndNotThePageCache(t *testing.T) {
+func TestRefusalOfAPinNamesTheIncidentAndNotThePageCache(t *testing.T) {
 	for sign, cause := range map[string]string{"kill": "OOM-killed", "refusal": "rejected requests", "thrashing": "thrash"} {
 		c := newDatabase(4096, 2048, 2048)
 		signs[sign](c)

@@ -35,7 +35,7 @@ func pinnedDatabase(t *testing.T) *container {
 	return c
 }
 
-func TestLimitThatAPersonRaisesDuringAPlanStaysAndTheRequestComesBack(t *testing.T) {
+func TestLimitThatAPersonRaisesDuringAnOverrideStaysAndTheRequestComesBack(t *testing.T) {
 	c := newDatabase(4096, 2048, 0)
 	c.Pods.StatedSetting = ""
 	c.Limits.MemoryBytes, c.Changes[0].Limits.MemoryBytes = 6*gib, 6*gib
@@ -63,7 +63,7 @@ func TestSizeFromBeforeComesBackUnlessTheExtraIsInUse(t *testing.T) {
 		"a start":          {func(c *container) { c.Starts = []time.Time{c.Now} }, false},
 		"a starting slot":  {func(c *container) { newest(c).Starting = true }, false},
 		"no samples":       {func(c *container) { c.Usage = c.Usage[:len(c.Usage)-6]; c.Usage[len(c.Usage)-1].MemoryReplicas = 0 }, false},
-		"a crash":          {func(c *container) { c.addTrouble(recommender.IncidentCrash, "db-0", 0) }, false},
+		"a crash":          {func(c *container) { c.addIncident(recommender.IncidentCrash, "db-0", 0) }, false},
 		"a larger setting": {func(c *container) { c.report(recommender.Setting{Mode: "fixed", FromEngine: true, Bytes: 12 * gib}) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestSizeFromBeforeComesBackUnlessTheExtraIsInUse(t *testing.T) {
 	}
 }
 
-func TestKillAfterTheWayBackIsNoFailedScaleDown(t *testing.T) {
+func TestKillAfterARevertIsNoFailedScaleDown(t *testing.T) {
 	c := pinnedDatabase(t)
 	c.idle(time.Hour)
 	c.follow()
@@ -96,19 +96,19 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
 		p.MinHours, p.Modes, p.Max = nil, recommender.Modes{}, size.Size{}
-		h.Pins, h.Releases, h.Autoscaler = nil, nil, recommender.Autoscaler{} // A rollback is a plan that ends, too.
+		h.Pins, h.Releases, h.Autoscaler = nil, nil, recommender.Autoscaler{} // A rollback is an override that ends, too.
 		if slices.ContainsFunc(recommender.Authors(p, h), func(authors [3]recommender.Author) bool {
 			return slices.Contains(authors[:], recommender.AuthorOverride)
 		}) {
-			t.Skip("an earlier plan may still be under way")
+			t.Skip("an earlier override may still be under way")
 		}
-		settle := func(c *container) {
+		followTargets := func(c *container) {
 			for range 4 {
 				c.follow()
 			}
 		}
 		without := &container{History: *h, policy: *p}
-		settle(without)
+		followTargets(without)
 		if slices.ContainsFunc(without.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} }) {
 			t.Skip("temporary CPU counts as a use of the extra")
 		}
@@ -146,7 +146,7 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 		if without.isDue() {
 			t.Skip("a change has become due")
 		}
-		settle(with)
+		followTargets(with)
 		require.Equal(t, without.Current, with.Current, "%+v", with.decide())
 		require.Equal(t, without.Limits, with.Limits, "%v", with.Changes)
 	})
@@ -159,7 +159,7 @@ func isCalm(c *container) bool {
 	return fitsCPU && last.MemoryBytes <= c.Current.MemoryBytes && c.decide().Lasting == recommender.LastingCPU{}
 }
 
-func TestNoScaleDownIsMadeThatAPlanWouldSoonUndo(t *testing.T) {
+func TestNoScaleDownIsMadeThatAnOverrideWouldSoonUndo(t *testing.T) {
 	c := newDatabase(2368, 2048, 0)
 	evening := daily(14, 20)
 	evening.From += 2 * time.Minute
@@ -260,7 +260,7 @@ func TestLimitComesBackToAServiceThatWasShortUnderAPin(t *testing.T) {
 	c.pin(recommender.Pin{Size: memoryOf(1024), Limits: size.Limits{MemoryBytes: 2 * gib}}, time.Hour)
 	require.Equal(t, 2*gib, c.follow().TargetLimits.MemoryBytes)
 	c.idle(time.Hour)
-	c.addTrouble(recommender.IncidentCrash, "db-0", 0)
+	c.addIncident(recommender.IncidentCrash, "db-0", 0)
 	c.policy.Modes.Memory, c.Pods.StatedSetting = recommender.ModeUpOnly, ""
 	d := c.decide()
 	require.Equal(t, []int64{2 * gib, 4 * gib}, []int64{d.Target.MemoryBytes, d.TargetLimits.MemoryBytes}, reasons(d))

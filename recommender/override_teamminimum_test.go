@@ -54,7 +54,7 @@ func TestWhatAMinimumHasAddedGoesWithIt(t *testing.T) {
 		"up-only":                    {happens: func(c *container) { c.policy.Modes.Memory = recommender.ModeUpOnly }, want: 4 * gib},
 		"observe-only":               {happens: func(c *container) { c.policy.Modes.Memory = recommender.ModeObserveOnly }, want: 32 * gib},
 		"months with a start":        {happens: func(c *container) { c.idle(70 * day); c.Starts = []time.Time{c.Now} }, want: 4 * gib},
-		"a crash long ago":           {happens: func(c *container) { c.addTrouble(recommender.IncidentCrash, "db-0", 0); c.idle(30 * day) }, want: 4 * gib},
+		"a crash long ago":           {happens: func(c *container) { c.addIncident(recommender.IncidentCrash, "db-0", 0); c.idle(30 * day) }, want: 4 * gib},
 		"a part is in use":           {happens: func(c *container) { uses(c, 10*gib); c.idle(9 * day) }, want: 11776 * mib},
 		"all is in use":              {happens: func(c *container) { uses(c, 27*gib); c.idle(9 * day) }, want: 32 * gib},
 		"a larger setting":           {happens: func(c *container) { c.report(recommender.Setting{Mode: "fixed", FromEngine: true, Bytes: 12 * gib}) }, want: 15 * gib},
@@ -124,9 +124,9 @@ func TestExportsAndSavingsCountATeamsMinimum(t *testing.T) {
 	require.Zero(t, c.decide().Overrides, "it is in the recommended size")
 	c.pin(recommender.Pin{Size: memoryOf(16384)}, time.Hour)
 	c.follow()
-	plans := c.decide().Overrides
-	require.Equal(t, 8*gib, plans.Manifest.MemoryBytes)
-	require.Equal(t, plans.MeanRecommended, plans.MeanCurrent)
+	overrides := c.decide().Overrides
+	require.Equal(t, 8*gib, overrides.Manifest.MemoryBytes)
+	require.Equal(t, overrides.MeanRecommended, overrides.MeanCurrent)
 }
 
 func TestUndoTakesARaiseForAMinimumBackWhileItLasts(t *testing.T) {
@@ -184,8 +184,8 @@ func TestHeapIsNotShrunkInPlaceAfterAShortMinimum(t *testing.T) {
 	require.True(t, d.NeedsRestart)
 }
 
-func TestPlannedSizeThatIsCopiedIntoTheManifestIsTheOwners(t *testing.T) {
-	for name, plan := range map[string]func(*container){
+func TestSizeOfAnOverrideThatIsCopiedIntoTheManifestIsTheOwners(t *testing.T) {
+	for name, override := range map[string]func(*container){
 		"a minimum": func(c *container) {
 			c.raiseForTeam(t, size.Memory, 8*gib)
 			c.idle(20 * day)
@@ -194,7 +194,7 @@ func TestPlannedSizeThatIsCopiedIntoTheManifestIsTheOwners(t *testing.T) {
 		"a pin": func(c *container) { c.pin(recommender.Pin{Size: memoryOf(8192)}, time.Hour); c.follow() },
 	} {
 		c := newDatabase(4096, 100, 0)
-		plan(c)
+		override(c)
 		c.Pods.Adopted[size.Memory] = c.Now
 		c.idle(7 * day)
 		d := c.decide()
@@ -203,7 +203,7 @@ func TestPlannedSizeThatIsCopiedIntoTheManifestIsTheOwners(t *testing.T) {
 
 		c.raiseForTeam(t, size.Memory, 16*gib)
 		c.policy = *c.policy.Central
-		require.Equal(t, 8*gib, c.follow().Target.MemoryBytes, "a later plan leads back to it")
+		require.Equal(t, 8*gib, c.follow().Target.MemoryBytes, "a later override leads back to it")
 
 		c.idle(2 * day)
 		d = c.decide()

@@ -128,7 +128,7 @@ func TestRaiseOfCPUWithoutARecordIsOursOnlyAsAnAnswerToASignal(t *testing.T) {
 	})
 }
 
-func TestChangeWithoutARecordBelongsToAPlanOnlyIfItFitsOne(t *testing.T) {
+func TestChangeWithoutARecordBelongsToAnOverrideOnlyIfItFitsOne(t *testing.T) {
 	gets := func(millis int64) func(*container) { return getsCPU(millis, unrecorded) }
 	pinsCPU := func(millis int64) func(*container) {
 		return pins(recommender.Pin{Size: size.Size{CPUMillis: millis}}, time.Hour)
@@ -141,43 +141,43 @@ func TestChangeWithoutARecordBelongsToAPlanOnlyIfItFitsOne(t *testing.T) {
 		}
 	}
 	hasMaximum := func(c *container) { c.policy.Max.CPUMillis, c.policy.SoftMax[size.CPU] = 3000, false }
-	const plan, unknown = recommender.AuthorOverride, recommender.AuthorUnknown
+	const override, unknown = recommender.AuthorOverride, recommender.AuthorUnknown
 	checkAuthors(t, size.CPU, map[string]authorCase{
-		"up to a pin":                 {story{pinsCPU(4000), gets(4000)}, plan},
-		"a part of the way":           {story{pinsCPU(4000), gets(2000)}, plan},
+		"up to a pin":                 {story{pinsCPU(4000), gets(4000)}, override},
+		"a part of the way":           {story{pinsCPU(4000), gets(2000)}, override},
 		"beyond a pin":                {story{pinsCPU(4000), gets(6000)}, unknown},
 		"away from a pin":             {story{pinsCPU(4000), gets(500)}, unknown},
-		"down to a pin":               {story{pinsCPU(500), gets(500)}, plan},
+		"down to a pin":               {story{pinsCPU(500), gets(500)}, override},
 		"below a pin":                 {story{pinsCPU(500), gets(250)}, unknown},
 		"down to a pin of at least":   {story{pinsAtLeast, gets(500)}, unknown},
 		"a pin of another resource":   {story{pinsMemory, gets(500)}, unknown},
 		"its targets are known":       {story{pinsCPU(500), getsCPU(500, unexplained)}, unknown},
-		"seconds before a pin":        {story{gets(2000), pinsCPU(4000)}, plan},
+		"seconds before a pin":        {story{gets(2000), pinsCPU(4000)}, override},
 		"minutes before a pin":        {story{gets(4000), passes(5 * time.Minute), pinsCPU(4000)}, unknown},
-		"soon after a pin":            {story{pinsCPU(4000), passes(90 * time.Minute), gets(4000)}, plan},
+		"soon after a pin":            {story{pinsCPU(4000), passes(90 * time.Minute), gets(4000)}, override},
 		"a part, soon after a pin":    {story{pinsCPU(4000), passes(90 * time.Minute), gets(2000)}, unknown},
 		"long after a pin":            {story{pinsCPU(4000), passes(3 * time.Hour), gets(4000)}, unknown},
-		"back after a pin":            {story{pinsMemory, pinsCPU(4000), gets(2000), gets(4000), passes(3 * time.Hour), gets(1000)}, plan},
-		"back from a template's size": {story{pinsCPU(4000), gets(4000), getsCPU(2000, fallenBack), passes(3 * time.Hour), gets(1000)}, plan},
+		"back after a pin":            {story{pinsMemory, pinsCPU(4000), gets(2000), gets(4000), passes(3 * time.Hour), gets(1000)}, override},
+		"back from a template's size": {story{pinsCPU(4000), gets(4000), getsCPU(2000, fallenBack), passes(3 * time.Hour), gets(1000)}, override},
 		"back during a pin":           {story{pinsCPU(4000), gets(4000), gets(1000)}, unknown},
 		"back after another's change": {story{pinsCPU(4000), gets(4000), passes(3 * time.Hour), gets(6000), gets(1000)}, unknown},
-		"up to a minimum":             {story{hasMinimum(8, 18), gets(4000)}, plan},
-		"as far as the maximum lets":  {story{hasMinimum(8, 18), hasMaximum, gets(3000)}, plan},
+		"up to a minimum":             {story{hasMinimum(8, 18), gets(4000)}, override},
+		"as far as the maximum lets":  {story{hasMinimum(8, 18), hasMaximum, gets(3000)}, override},
 		"less than a minimum":         {story{hasMinimum(8, 18), gets(2000)}, unknown},
 		"more than a minimum":         {story{hasMinimum(8, 18), gets(6000)}, unknown},
 		"outside its hours":           {story{hasMinimum(18, 22), gets(4000)}, unknown},
 	})
 }
 
-func TestOnlyAChangeForAPlanStartsNoCoolDown(t *testing.T) {
+func TestOnlyAChangeForAnOverrideStartsNoCoolDown(t *testing.T) {
 	pinned, ours := getsCPU(4000, cpuFor(reason.Pinned)), getsCPU(4000, cpuFor(reason.NeedsMoreCPU))
 	for name, test := range map[string]struct {
 		story story
 		waits bool
 	}{
-		"a plan":            {story{pinned}, false},
-		"Tidemark":          {story{ours}, true},
-		"ours after a plan": {story{getsCPU(2000, cpuFor(reason.Pinned)), ours}, true},
+		"an override":            {story{pinned}, false},
+		"Tidemark":               {story{ours}, true},
+		"ours after an override": {story{getsCPU(2000, cpuFor(reason.Pinned)), ours}, true},
 	} {
 		c := test.story.tell(&newLoadedPod(t, "balanced", 1000, 1000).container)
 		c.policy.Rule = fixed(size.Size{CPUMillis: 2000})

@@ -25,7 +25,7 @@ func (c *container) applyWithCause() int64 {
 var appliers = map[string]func(*container) int64{"stored causes": (*container).applyWithCause, "guessed causes": (*container).apply}
 
 func wrongSetting(c *container)  { c.report(recommender.Setting{Bytes: 2 * c.capacity()}) }
-func wrongEviction(c *container) { c.addTrouble(recommender.IncidentEviction, "", 3*c.capacity()) }
+func wrongEviction(c *container) { c.addIncident(recommender.IncidentEviction, "", 3*c.capacity()) }
 
 func TestNoSequenceOfInputsPassesTheCap(t *testing.T) {
 	inputs := map[string]func(*container){

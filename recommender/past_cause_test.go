@@ -14,7 +14,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// story is what has happened to a container.
+// story is what has happened to a container, as a list of events. Its method tell applies them in order, to build up the history.
 type story []func(*container)
 
 func (s story) tell(c *container) *container {
@@ -217,7 +217,7 @@ func TestCapsOnMemoryFollowTheSignalsIfNoCauseIsStored(t *testing.T) {
 		"a limit that keeps its ratio":  {story{requestsHalf, keepsRatio, peaks(2.2), growsByHalf}, 0, 32},
 		"a limit that does not":         {story{requestsHalf, peaks(2.2), growsByHalf}, 0, 48},
 		"a setting that fits":           {story{reportsSetting(4), gets(5)}, 0, 40},
-		"the way back":                  {story{isKilled, gets(12), passes(9 * day), gets(6), later, gets(10), passes(day), gets(6)}, 12, 48},
+		"a return to an earlier size":   {story{isKilled, gets(12), passes(9 * day), gets(6), later, gets(10), passes(day), gets(6)}, 12, 48},
 	})
 }
 

@@ -34,14 +34,15 @@ func TestServicesAreDrawnWithEveryKindOfFloor(t *testing.T) {
 // capacityIn returns the memory limit, or else the request.
 func capacityIn(s size.Size, limits size.Limits) int64 { return max(s.MemoryBytes, limits.MemoryBytes) }
 
-// followsPlan reports whether the target changes a resource for a pin, or takes back what a plan has added. A person has asked for that.
-func followsPlan(d recommender.Decision, r size.Resource) bool {
+// followsOverride reports whether the target changes a resource for a pin, or takes back what a pin or a minimum has added.
+// A person has asked for that.
+func followsOverride(d recommender.Decision, r size.Resource) bool {
 	return d.Adjustment(r).Cause == "PINNED" || d.Adjustment(r).Cause == "PLAN_ENDED"
 }
 
-// requireNotLowered checks that a target takes nothing away, apart from what a plan asks for.
+// requireNotLowered checks that a target takes nothing away, apart from what an override asks for.
 func requireNotLowered(t *rapid.T, d recommender.Decision, r size.Resource) {
-	if !followsPlan(d, r) {
+	if !followsOverride(d, r) {
 		require.GreaterOrEqual(t, d.Target.Get(r), d.Current.Get(r), "%s: %+v", r, d)
 	}
 }
@@ -343,8 +344,9 @@ func TestAskedAgainTheAnswerStays(t *testing.T) {
 		applyTarget(h, d)
 
 		again := recommender.Decide(p, h)
-		// Trouble, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for example, a service gets more. And the
-		// way back from a plan is a step of its own. Either takes one more change, and no further one.
+		// Incidents, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for
+		// example, a service gets more. And the revert of an override is a step of its own.
+		// Either takes one more change, and no further one.
 		isJudgedAnew := len(h.Incidents)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes
 		getsMore := d.Target.MemoryBytes != d.Current.MemoryBytes && again.Target.MemoryBytes > d.Target.MemoryBytes
 		if isJudgedAnew && getsMore || slices.Contains(reasonCodes(d), "PLAN_ENDED") {

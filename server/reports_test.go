@@ -93,15 +93,15 @@ func TestServiceIsNamedWhileItsAgentSaysThatItLacksPods(t *testing.T) {
 			require.True(t, model.ScalesDown(change))
 			reportOn(t, s, change, outcomeDeferred, "under way")
 			require.NotContains(t, listedProblems(t, s), service, name)
-			settled := reportOn(t, s, change, outcomeApplied, "")
-			subject := settled
+			afterChange := reportOn(t, s, change, outcomeApplied, "")
+			subject := afterChange
 			if test.isAboutChange {
 				subject = change
 			}
 
 			time.Sleep(time.Minute)
 			reportOn(t, s, subject, test.outcome, words)
-			s.SetSize(service, model.SizeFromAPI(settled.GetCurrent()), map[string]string{"release": "2"})
+			s.SetSize(service, model.SizeFromAPI(afterChange.GetCurrent()), map[string]string{"release": "2"})
 			require.Equal(t, test.outcome, s.Evaluate(t, service).GetScalingReport().GetOutcome(), name)
 			require.Contains(t, listedProblems(t, s), words, name)
 			preview, err := recommendations(s).Evaluate(t.Context(), &tidemarkv1.EvaluateRequest{Service: service, Preview: true})
@@ -110,12 +110,12 @@ func TestServiceIsNamedWhileItsAgentSaysThatItLacksPods(t *testing.T) {
 
 			if test.neverEnds {
 				time.Sleep(61 * time.Minute)
-				s.SetSize(service, model.SizeFromAPI(settled.GetCurrent()), nil)
+				s.SetSize(service, model.SizeFromAPI(afterChange.GetCurrent()), nil)
 				s.Evaluate(t, service)
 			} else {
 				over := reportOn(t, s, subject, outcomeApplied, "")
-				require.Equal(t, settled.GetBrakeEndTime().AsTime(), over.GetBrakeEndTime().AsTime(), name)
-				require.Equal(t, model.SizeFromAPI(settled.GetCurrent()), model.SizeFromAPI(over.GetCurrent()), name)
+				require.Equal(t, afterChange.GetBrakeEndTime().AsTime(), over.GetBrakeEndTime().AsTime(), name)
+				require.Equal(t, model.SizeFromAPI(afterChange.GetCurrent()), model.SizeFromAPI(over.GetCurrent()), name)
 			}
 			require.NotContains(t, listedProblems(t, s), words, name)
 		})

@@ -188,13 +188,13 @@ func TestChangeIsMatchedWithTheSizeThatItReallyLeaves(t *testing.T) {
 
 func TestChangeHasTheRevisionOfItsLatestTarget(t *testing.T) {
 	early, late := time.Unix(1e9, 0), time.Unix(1e9+60, 0)
-	offer := func(at time.Time, goal int64) follow.Targets {
+	targetsFor := func(at time.Time, goal int64) follow.Targets {
 		return follow.Targets{ForAgents: []follow.Target{{Time: at, Cause: "POLICY_SIZE", Goal: follow.Amount{Request: goal}}}}
 	}
 	changes := []recommender.Change{
 		{Time: early, Size: size.Size{CPUMillis: 500, Replicas: 1}}, {Time: late, Size: size.Size{CPUMillis: 900, Replicas: 2}},
 	}
-	new(model.Causes).Add(changes, &model.Targets{ByResource: [3]follow.Targets{size.CPU: offer(late, 900), size.Replicas: offer(early, 2)}})
+	new(model.Causes).Add(changes, &model.Targets{ByResource: [3]follow.Targets{size.CPU: targetsFor(late, 900), size.Replicas: targetsFor(early, 2)}})
 	require.Equal(t, late.UnixMicro(), changes[1].Revision)
 }
 

@@ -141,7 +141,7 @@ func (c choice[T]) choices() (words []string) {
 	return words
 }
 
-// requireFields checks a list of fields against the one that Parse offers for an unknown field.
+// requireFields checks a list of fields against the one that Parse suggests for an unknown field.
 func requireFields(t *testing.T, file string, fields yamlfile.Fields) {
 	t.Helper()
 	var names []string

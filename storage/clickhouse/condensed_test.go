@@ -215,7 +215,7 @@ func TestOldPartsAreNotReadAgain(t *testing.T) {
 
 	whole, err := db.Histories(t.Context(), names, now)
 	require.NoError(t, err)
-	limited.ShareSettled(db.DB)
+	limited.ShareCondensedSizes(db.DB)
 	recent, err := limited.Histories(t.Context(), names, now)
 	require.NoError(t, err)
 	require.Equal(t, whole["a/3"].Changes, recent["a/3"].Changes)
@@ -314,9 +314,9 @@ func TestSignalsOfManyServicesThatCrashAllDayTakeLittleMemory(t *testing.T) {
 
 	require.NoError(t, err)
 	for _, name := range names {
-		trouble := histories[name].Incidents
-		require.InDelta(t, 280, len(trouble), 10, "two of each day and of each recent hour, and all of the last")
-		require.WithinDuration(t, time.Now().Add(-25000*5*time.Minute), trouble[0].Time, 10*time.Minute)
+		incidents := histories[name].Incidents
+		require.InDelta(t, 280, len(incidents), 10, "two of each day and of each recent hour, and all of the last")
+		require.WithinDuration(t, time.Now().Add(-25000*5*time.Minute), incidents[0].Time, 10*time.Minute)
 	}
 }
 
@@ -324,10 +324,10 @@ func TestOnlyTheNewestCrashesOfEverNewReplicasAreKept(t *testing.T) {
 	db := newTables(t)
 	require.NoError(t, db.sql.Exec(t.Context(), "INSERT INTO service_trouble SELECT 'a/b', now() - 60 * number, toString(number), 'replica_crash', 1, now() FROM numbers(10000)"))
 
-	trouble := db.historyAt(t, "a/b", time.Now()).Incidents
+	incidents := db.historyAt(t, "a/b", time.Now()).Incidents
 
-	require.Len(t, trouble, 2000)
-	require.Equal(t, []string{"1999", "0"}, []string{trouble[0].Replica, trouble[1999].Replica})
+	require.Len(t, incidents, 2000)
+	require.Equal(t, []string{"1999", "0"}, []string{incidents[0].Replica, incidents[1999].Replica})
 }
 
 func TestServerStartsWhileItsProjectionIsTooSlow(t *testing.T) {

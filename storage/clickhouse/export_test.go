@@ -97,8 +97,8 @@ var (
 // ExpiresBy returns the time from which the retention counts.
 func (t Table) ExpiresBy() string { return t.expiresBy }
 
-// ShareSettled copies the settled sizes that another connection has read.
-func (db *DB) ShareSettled(other *DB) {
+// ShareCondensedSizes copies the condensed sizes that another connection has read.
+func (db *DB) ShareCondensedSizes(other *DB) {
 	db.condensedSizes.entries = maps.Clone(other.condensedSizes.entries)
 }
 

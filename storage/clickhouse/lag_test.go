@@ -78,7 +78,8 @@ func awaitProblems(t *testing.T, stack *stacktest.Stack, pattern string) {
 	}, 30*time.Second, 100*time.Millisecond)
 }
 
-// requireRescueDuringLag starts a server with a scale-down on offer, and then lets ClickHouse fall behind and catch up.
+// requireRescueDuringLag starts a server whose target for one service is a scale-down, and then lets ClickHouse fall behind and
+// catch up.
 func requireRescueDuringLag(t *testing.T, address clickhousetest.Address, problem string, fallBehind, catchUp func()) {
 	for _, service := range []string{"a/idle", "a/killed", "a/raised"} {
 		addOversized(t, address.Connect(t), service)

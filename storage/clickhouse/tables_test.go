@@ -67,7 +67,7 @@ func TestViewsManualAndConsoleAgreeWithTheMetrics(t *testing.T) {
 		h := histories[metric.Name]
 		require.Equal(t, metric.Signal, h != nil && !h.LastArrival().IsZero(), "%s in the views of signals", metric.Name)
 		require.Equal(t, metric.IsSurge(), h != nil && !h.SurgeArrival.IsZero(), metric.Name)
-		require.Equal(t, metric.Incident != nil, h != nil && len(h.Incidents) > 0, "%s in the view of trouble", metric.Name)
+		require.Equal(t, metric.Incident != nil, h != nil && len(h.Incidents) > 0, "%s in the view of incidents", metric.Name)
 		require.Equal(t, metric.Signal, strings.Contains(console, `["`+metric.Name+`",`), "%s in the console", metric.Name)
 		require.Contains(t, manual, "`"+metric.Name+"`")
 		isListed := regexp.MustCompile("(?m)^\\|[^|\n]*`" + metric.Name + "`").MatchString(signalsInManual)

@@ -145,13 +145,13 @@ func TestAGeneratedFileIsNotEdited(t *testing.T) {
 			"web/prod/kustomization.yaml": "namespace: shop\nresources: [../out]\n",
 		}, more)
 	}
-	const offer = "add this patch to web/prod/kustomization.yaml"
+	const suggestion = "add this patch to web/prod/kustomization.yaml"
 	runLayouts(t, map[string]layout{
-		"beside Jsonnet":   refused(built(files{"web/main.jsonnet": "{}"}), "written by web/main.jsonnet", offer),
-		"by make":          refused(built(files{"Makefile": "OUT := web/out\nall:\n\tjsonnet -m $(OUT) lib/a.jsonnet"}), "written by Makefile", offer),
-		"as its target":    refused(built(files{"web/Makefile": "out/%.yaml: %.py\n\t./$< > $@"}), offer),
-		"by a redirection": refused(built(files{"hack/a.sh": "./generate \\\n  >\"$TOP/web/out/web.yaml\""}), offer),
-		"by a pipeline":    refused(built(files{".github/workflows/a.yaml": "run: helm template a b --output-dir web/out"}), offer),
+		"beside Jsonnet":   refused(built(files{"web/main.jsonnet": "{}"}), "written by web/main.jsonnet", suggestion),
+		"by make":          refused(built(files{"Makefile": "OUT := web/out\nall:\n\tjsonnet -m $(OUT) lib/a.jsonnet"}), "written by Makefile", suggestion),
+		"as its target":    refused(built(files{"web/Makefile": "out/%.yaml: %.py\n\t./$< > $@"}), suggestion),
+		"by a redirection": refused(built(files{"hack/a.sh": "./generate \\\n  >\"$TOP/web/out/web.yaml\""}), suggestion),
+		"by a pipeline":    refused(built(files{".github/workflows/a.yaml": "run: helm template a b --output-dir web/out"}), suggestion),
 		"but its overlay is": {files: built(files{
 			"web/main.jsonnet": "{}", "Makefile": "all:\n\tgo build -o web\n\tkubectl apply -k web/prod > $$name.yaml",
 			"web/prod/kustomization.yaml": "namespace: shop\nresources: [../out]\npatches: [{path: size.yaml}]", "web/prod/size.yaml": deployment("name: web", "resources: RESIZED"),

@@ -164,7 +164,7 @@ func TestABlockThatServesOthersStays(t *testing.T) {
 			write:   "shop",
 			leftOut: 1,
 		},
-		"no patch is offered that a derived overlay would get": {
+		"no patch is suggested that a derived overlay would get": {
 			files: files{
 				"shop/kustomization.yaml": overlay("shop", ""), "prod/kustomization.yaml": overlay("prod", ""),
 				"base/kustomization.yaml": "resources: [web.yaml]", "base/web.yaml": deployment("name: web", "resources: KEPT"),

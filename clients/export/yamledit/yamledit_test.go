@@ -24,11 +24,11 @@ func edit(content string) (string, error) {
 	for yamledit.Get(top, "values") != nil && f.Inner(yamledit.Get(top, "values")) != nil {
 		top = f.Inner(yamledit.Get(top, "values"))[0]
 	}
-	planned, err := f.NewEdit(append(yamledit.Items(top), top)[0], resources)
+	change, err := f.NewEdit(append(yamledit.Items(top), top)[0], resources)
 	if err != nil {
 		return "", err
 	}
-	result, err := f.With(planned)
+	result, err := f.With(change)
 	return string(result), err
 }
 

@@ -111,7 +111,7 @@ func TestSummary(t *testing.T) {
 	const refused = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
 	const would = "Would raise memory from 1Gi to 2Gi because it was OOM-killed at 1Gi, but "
 	off := &tidemarkv1.Modes{Cpu: tidemarkv1.Mode_MODE_OFF, Memory: tidemarkv1.Mode_MODE_OFF}
-	settle := func(r *tidemarkv1.Recommendation, lastCause string) {
+	reachTarget := func(r *tidemarkv1.Recommendation, lastCause string) {
 		r.Current, r.Causes, r.LastChange = r.GetTarget(), nil, &tidemarkv1.LastChange{Code: lastCause, Sentence: "The last change."}
 	}
 	coolDown := func(r *tidemarkv1.Recommendation) {
@@ -132,12 +132,12 @@ func TestSummary(t *testing.T) {
 			r.ScalingReport = &tidemarkv1.ScalingReport{Revision: 7, Outcome: refused, Message: strings.Repeat("ü", 5000)}
 		}, "Blocked: " + would + "its agent says: " + strings.Repeat("ü", 300) + "…"},
 		"an HPA answers a surge": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			r.Recommended = sized(4000, 2*gi)
 			r.Causes = []*tidemarkv1.Cause{{Resource: "cpu", Reason: because(reason.CPUAtLimit, "it was throttled"), Obstacle: because(reason.Autoscaled, "")}}
 		}, "Sized: Keeps 1 core of CPU, because its HPA adds replicas for more load."},
 		"an HPA at its maximum": {func(r *tidemarkv1.Recommendation) {
-			settle(r, reason.NeedsLessMemory)
+			reachTarget(r, reason.NeedsLessMemory)
 			r.Reasons = []*tidemarkv1.Reason{because(reason.AtMaxReplicas, "its HPA is full")}
 		}, "Limited: Its HPA is full."},
 		"no agent": {func(r *tidemarkv1.Recommendation) {
@@ -154,26 +154,26 @@ func TestSummary(t *testing.T) {
 			r.State, r.Reasons = tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED, []*tidemarkv1.Reason{because(reason.EvaluationFailed, "bank/vault")}
 		}, "Failed: Keeps its size, because its evaluations keep failing."},
 		"a rescue matters more than a cool-down": {func(r *tidemarkv1.Recommendation) {
-			settle(r, reason.KilledForMemory)
+			reachTarget(r, reason.KilledForMemory)
 			coolDown(r)
 		}, "Sized: The last change."},
 		"an ordinary change does not": {func(r *tidemarkv1.Recommendation) {
-			settle(r, reason.NeedsMoreMemory)
+			reachTarget(r, reason.NeedsMoreMemory)
 			coolDown(r)
 		}, "Waiting: Would lower CPU from 1 core to 500m because it idles, but it waits."},
 		"a mode lasts, also after a rescue": {func(r *tidemarkv1.Recommendation) {
-			settle(r, reason.KilledForMemory)
+			reachTarget(r, reason.KilledForMemory)
 			coolDown(r)
 			r.Causes[0].Obstacle = because(reason.UpOnly, "it is only raised")
 		}, "UpOnly: The last change. Would lower CPU from 1 core to 500m because it idles, but it is only raised."},
 		"what lasts matters more than what passes": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			coolDown(r)
 			r.Recommended, r.Causes = sized(500, gi), append(r.Causes, &tidemarkv1.Cause{Resource: "memory", Obstacle: r.Causes[0].GetObstacle()})
 			r.Causes[0].Obstacle = because(reason.PolicyUncertain, "its policy is uncertain")
 		}, "Blocked: Would lower CPU from 1 core to 500m because it idles, but its policy is uncertain."},
 		"also if its scale-down is only an estimate": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			coolDown(r)
 			r.Provisional = sized(500, gi)
 			r.Causes = append(r.Causes, &tidemarkv1.Cause{
@@ -181,39 +181,39 @@ func TestSummary(t *testing.T) {
 			})
 		}, "Blocked: Would lower memory from 2Gi to about 1Gi because it idles, but its setting is unknown."},
 		"a few busy pods": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			r.Reasons = []*tidemarkv1.Reason{because(reason.FewBusyPods, "2 of 14 pods decide this size")}
 		}, "Sized: 2 of 14 pods decide this size."},
 		"a DaemonSet": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			r.Workload = &tidemarkv1.Workload{Kind: "DaemonSet"}
 		}, "Sized: Its size fits the peaks of its busiest pod."},
-		"a pin that is over explains nothing": {func(r *tidemarkv1.Recommendation) { settle(r, reason.Pinned) }, "Sized: Its size fits its usage."},
+		"a pin that is over explains nothing": {func(r *tidemarkv1.Recommendation) { reachTarget(r, reason.Pinned) }, "Sized: Its size fits its usage."},
 		"a missing replica matters more than the last change": {func(r *tidemarkv1.Recommendation) {
-			settle(r, reason.KilledForMemory)
+			reachTarget(r, reason.KilledForMemory)
 			r.ScalingReport = &tidemarkv1.ScalingReport{Outcome: refused, FollowUp: true, Message: "it lacks a pod"}
 		}, "Degraded: Not all replicas run at its size, and its agent says: it lacks a pod."},
 		"a wrong setting": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			r.Reasons = []*tidemarkv1.Reason{because(reason.TeamSettingInvalid, "nothing is scaled down while it is wrong: did you mean 500m?")}
 		}, "Blocked: Nothing is scaled down while it is wrong: did you mean 500m?"},
 		"the reason for a hold stays with the platform": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			r.Reasons = []*tidemarkv1.Reason{because(reason.Hold, "all changes are put on hold by ann (a breach in bank/vault)")}
 		}, "Held: Keeps its size, because all changes are put on hold."},
 		"off": {func(r *tidemarkv1.Recommendation) {
-			settle(r, reason.KilledForMemory)
+			reachTarget(r, reason.KilledForMemory)
 			r.Modes = off
 		}, "Off: Sizing is turned off, so new pods get the size in its manifest."},
 		"a new pod is killed under off": {func(r *tidemarkv1.Recommendation) {
-			settle(r, reason.KilledForMemory)
+			reachTarget(r, reason.KilledForMemory)
 			r.Modes, r.Reasons = off, []*tidemarkv1.Reason{because(reason.ChangeNotApplied, "")}
 		}, "Off: A replica is OOM-killed with less memory than the others have, but sizing is turned off: raise the memory in its manifest."},
 		"a CronJob": {func(r *tidemarkv1.Recommendation) {
 			r.Workload = &tidemarkv1.Workload{Kind: "CronJob"}
 		}, "Resizing: Raising memory from 1Gi to 2Gi, because it was OOM-killed at 1Gi; that applies from its next pod on."},
 		"a group": {func(r *tidemarkv1.Recommendation) {
-			settle(r, "")
+			reachTarget(r, "")
 			r.Groups, r.Reasons = []*tidemarkv1.Group{{Name: "large", Target: sized(1000, gi)}}, []*tidemarkv1.Reason{because(reason.NeedsMoreReplicas, "it is busy")}
 		}, "Resizing: Scaling the group large from 0 to 1 replica, because it is busy."},
 	} {

@@ -51,7 +51,7 @@ func fleetOf(count int) (fleet []*tidemarkv1.Allocation) {
 
 func ago(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(time.Now().Add(-d)) }
 
-func TestSignalCountsAtMostAtALimitThatTheServiceHadOrWasOffered(t *testing.T) {
+func TestSignalCountsAtMostAtALimitThatTheServiceOrItsTargetHad(t *testing.T) {
 	s := start(t)
 	s.write(database("eu", 1024, 1024))
 	target := func() int64 { return s.evaluate("prod/db").GetTargetLimits().GetMemoryBytes() / mib }

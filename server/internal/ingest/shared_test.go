@@ -98,8 +98,8 @@ func TestBusyServerLetsOnlyRoutineSizesWait(t *testing.T) {
 	}
 }
 
-// startBusyServer runs a server that has just stored as many routine sizes as it takes without a wait. It offers one more service a
-// scale-down from 4 GiB, and applied is the size that confirms it.
+// startBusyServer runs a server that has just stored as many routine sizes as it takes without a wait. One more service has a
+// scale-down from 4 GiB as its target, and applied is the size that confirms it.
 func startBusyServer(t *testing.T) (client serviceClients, applied *tidemarkv1.Allocation) {
 	t.Helper()
 	tables := sizeTables{Tables: servertest.NewTables(), kills: &sync.Map{}}

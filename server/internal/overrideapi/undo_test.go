@@ -134,7 +134,7 @@ func TestManifestHasNoPinThatEnds(t *testing.T) {
 	require.Equal(t, usual, model.SizeFromAPI(response.GetManifest()))
 }
 
-func TestWayBackToAnOldTargetIsAPersons(t *testing.T) {
+func TestReturnToAnOldTargetIsAPersons(t *testing.T) {
 	s := overruled{stacktest.Start(t, server.Config{}), t}
 	s.add("shop/db")
 	s.follow("shop/db")

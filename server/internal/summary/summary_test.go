@@ -58,7 +58,7 @@ func FuzzLabel(f *testing.F) {
 	})
 }
 
-func TestOtherTroubleShowsOnceAServiceHasItsMemory(t *testing.T) {
+func TestOtherProblemShowsOnceAServiceHasItsMemory(t *testing.T) {
 	now := time.Now()
 	for recommended, want := range map[int64]tidemarkv1.Attention{
 		1 << 30: tidemarkv1.Attention_ATTENTION_LIMITED, 2 << 30: tidemarkv1.Attention_ATTENTION_OUT_OF_MEMORY,

@@ -60,7 +60,7 @@ type driver struct {
 
 	// The agent has these only in memory, like the serviceMemory of each service.
 	cgroups     *pods.Cgroups
-	rests       *room.LoanPauses
+	loanPauses  *room.LoanPauses
 	prober      *dryrun.Prober
 	sizeRecords map[types.UID]pods.SizeRecord
 }
@@ -68,7 +68,7 @@ type driver struct {
 // serviceMemory is what the agent keeps of a service between steps.
 type serviceMemory struct {
 	history     planner.History
-	stake       room.Commitments
+	commitments room.Commitments
 	lastNewPod  time.Time
 	isPending   bool // a change has begun, and has no outcome yet
 	applyAt     time.Time
@@ -127,7 +127,7 @@ func (d *driver) observe(before, after simcluster.Object) {
 // restart has the agent forget all that it keeps in memory. It gets the recommendations from the server again.
 func (d *driver) restart() {
 	d.Narrate("the agent restarts")
-	d.agent.Started, d.cgroups, d.rests = d.Now(), pods.NewCgroups(), nil
+	d.agent.Started, d.cgroups, d.loanPauses = d.Now(), pods.NewCgroups(), nil
 	d.forgetAnswers()
 	for _, pod := range d.Pods() {
 		d.cgroups.Observe(nil, pod, d.Now())
@@ -147,7 +147,8 @@ func (d *driver) runLong(length time.Duration) {
 	d.runInSteps(length, time.Minute)
 }
 
-// settle is run for the minutes after a change. Most happens in the first, and the steps after that are twice as long.
+// settle runs the cluster for the given time after a change, which the test chooses so that nothing changes any more at its end.
+// Most happens in the first minute, so the steps after that are twice as long.
 func (d *driver) settle(length time.Duration) {
 	d.run(time.Minute)
 	d.runInSteps(length-time.Minute, 2*tick)
@@ -244,17 +245,17 @@ func (d *driver) after(delay time.Duration) time.Time {
 func (d *driver) shareRoom() {
 	cluster := &room.Cluster{Inventory: room.Inventory{SeesAllPods: d.seesAllPods}}
 	for _, s := range d.services {
-		if !s.remembers.stake.IsEmpty() {
-			cluster.Commitments = append(cluster.Commitments, s.remembers.stake)
+		if !s.remembers.commitments.IsEmpty() {
+			cluster.Commitments = append(cluster.Commitments, s.remembers.commitments)
 		}
 	}
-	if len(cluster.Commitments) > 0 || !d.rests.IsEmpty() {
+	if len(cluster.Commitments) > 0 || !d.loanPauses.IsEmpty() {
 		cluster.Nodes, cluster.Neighbours, cluster.FailedCreates = list[corev1.Node](d, ""), d.neighbours(), d.events("FailedCreate")
 	}
-	d.rests = d.rests.Renewed(cluster, d.Now())
+	d.loanPauses = d.loanPauses.Renewed(cluster, d.Now())
 	for _, s := range d.services {
-		for _, loan := range s.remembers.stake.Loans {
-			if _, isResting := d.rests.FindPausedPlace(loan); isResting {
+		for _, loan := range s.remembers.commitments.Loans {
+			if _, isPaused := d.loanPauses.FindPausedPlace(loan); isPaused {
 				s.remembers.reconcileAt = time.Time{}
 			}
 		}
@@ -294,9 +295,9 @@ func (d *driver) countWrites() (count int) {
 	return count
 }
 
-// requireRest fails if the agent writes within some time. Where it has nudged a pod, its last write may come only after the
+// requireNoWrites fails if the agent writes within some time. Where it has nudged a pod, its last write may come only after the
 // burst of nudges and the kubelet's longest backoff, so those are waited for.
-func (d *driver) requireRest(length time.Duration) {
+func (d *driver) requireNoWrites(length time.Duration) {
 	d.within(10*time.Minute, func() bool {
 		return !slices.ContainsFunc(d.services, func(s *service) bool { return d.Now().Sub(s.nudged) <= planner.BlockedInterval+2*tick })
 	})
@@ -305,7 +306,7 @@ func (d *driver) requireRest(length time.Duration) {
 	}
 	writes := d.countWrites()
 	d.runInSteps(length, 2*tick)
-	require.Equal(d.t, writes, d.countWrites(), "the agent has come to rest")
+	require.Equal(d.t, writes, d.countWrites(), "the agent makes no more writes")
 }
 
 // hasUnprovenLimit reports whether the agent does not know that a pod's memory limit is in force.

@@ -302,7 +302,7 @@ func TestKilledPodIsEvictedOnlyIfItGetsALargerSuccessorAtOnce(t *testing.T) {
 			db.SetProgram("prod/db-0/prepare", simcluster.Program{Memory: 200 * mi})
 			db.nextInit()
 			db.Step(db.Now().Add(since))
-			db.offer(db.recommendation)
+			db.setRecommendation(db.recommendation)
 		}
 	}
 	withInit := func(c *setup) { c.init = new(resources(100, 100, 100, 100)) }

@@ -22,7 +22,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-func TestOnlyTheGateMakesAnEviction(t *testing.T) {
+func TestOnlyTheEvictionCheckMakesAnEviction(t *testing.T) {
 	own, err := filepath.Glob("*.go")
 	require.NoError(t, err)
 	ofAgent, err := filepath.Glob("../../*.go")
@@ -42,7 +42,7 @@ func requesting(name corev1.ResourceName) func(*corev1.Pod) {
 	return func(pod *corev1.Pod) { pod.Spec.Containers[0].Resources.Requests[name] = resource.MustParse("1") }
 }
 
-func offering(name corev1.ResourceName, amount string) func(*service) {
+func withAllocatable(name corev1.ResourceName, amount string) func(*service) {
 	return func(db *service) {
 		for i := range db.Nodes() {
 			db.editNode(i, func(node *corev1.Node) { node.Status.Allocatable[name] = resource.MustParse(amount) })
@@ -106,7 +106,7 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 			}
 		}
 	}
-	withGPU := all(withPod(requesting(gpu)), preparing(offering(gpu, "1")))
+	withGPU := all(withPod(requesting(gpu)), preparing(withAllocatable(gpu, "1")))
 	besideItself := &corev1.Affinity{PodAffinity: &corev1.PodAffinity{
 		RequiredDuringSchedulingIgnoredDuringExecution: simcluster.OnePerNode("db").PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution,
 	}}
@@ -144,7 +144,7 @@ func TestRoomIsCertainOnlyIfEachConstraintIsEvaluated(t *testing.T) {
 		"the cluster declares no features":    {usingFeature, nil, ""},
 		"a GPU is free":                       {withGPU, nil, ""},
 		"the GPU is taken":                    {withGPU, beside(requesting(gpu)), noRoom},
-		"the node takes no more pods":         {preparing(offering(corev1.ResourcePods, "1")), beside(nil), noRoom},
+		"the node takes no more pods":         {preparing(withAllocatable(corev1.ResourcePods, "1")), beside(nil), noRoom},
 		"a spread that is preferred":          {spreading(corev1.ScheduleAnyway), nil, ""},
 		"a spread that is required":           {spreading(corev1.DoNotSchedule), nil, "does not evaluate its topology spread"},
 		"an affinity to pods":                 {withPod(func(pod *corev1.Pod) { pod.Spec.Affinity = besideItself }), nil, "does not evaluate its affinity"},
@@ -351,7 +351,7 @@ func TestNewPodGetsNoSizeWithWhichItWouldPreempt(t *testing.T) {
 	}
 }
 
-func TestReplicaThatIsDownStaysIfItsConstraintsBarTheWayBack(t *testing.T) {
+func TestReplicaThatIsDownStaysIfItsConstraintsBarItsReturn(t *testing.T) {
 	ofApp := func(name string) []corev1.PodAffinityTerm {
 		return simcluster.OnePerNode(name).PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	}
@@ -606,7 +606,7 @@ func TestPodThatServesIsNotEvictedForAFewMebibytes(t *testing.T) {
 	}
 }
 
-func TestOnlyAReplicaThatIsDownFollowsItsSpreadWithoutAWayBack(t *testing.T) {
+func TestOnlyAReplicaThatIsDownFollowsItsSpreadWithoutBeingAbleToReturn(t *testing.T) {
 	spread := withPod(func(pod *corev1.Pod) {
 		pod.Spec.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{{
 			MaxSkew: 1, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: corev1.DoNotSchedule,

@@ -63,7 +63,7 @@ func TestPodThatIsKilledBelowItsServicesMemoryGetsThat(t *testing.T) {
 				require.EqualValues(t, 1280, db.nextMemory())
 				require.Equal(t, cpuIn(db.template()), db.nextCPU())
 				require.Zero(t, db.evictions())
-				db.requireRest(time.Minute)
+				db.requireNoWrites(time.Minute)
 			})
 		}
 	}
@@ -124,7 +124,7 @@ func TestRescueInARolloutLeavesTheCommittedCPUAlone(t *testing.T) {
 	db.setTemplate(resources(300, 0, 1024, 1024))
 	db.drain(1)
 	db.run(10 * time.Second)
-	db.offer(r)
+	db.setRecommendation(r)
 	db.run(30 * time.Second)
 	require.Equal(t, []int64{1280, 1280}, db.memory())
 	require.Equal(t, cpu{300}, cpuOf(db.pod(1)))
@@ -186,7 +186,7 @@ func TestHoldWithdrawsASizeThatNoPodHasHad(t *testing.T) {
 	db.run(15 * time.Second)
 	require.EqualValues(t, 1024, db.nextMemory())
 	require.EqualValues(t, 1024, memoryOf(asked(db.pod(0))))
-	db.requireRest(time.Minute)
+	db.requireNoWrites(time.Minute)
 }
 
 func TestScaleDownEndsTheSameAfterARestartOfTheAgent(t *testing.T) {
@@ -241,7 +241,7 @@ func TestPodThatALaterPolicyRefusesStartsWithAsMuchAsIsAdmitted(t *testing.T) {
 				require.Equal(t, []int64{test.start}, db.memory())
 				require.Equal(t, test.start, db.nextMemory())
 				require.Contains(t, db.lastWatch.Problem+db.lastWatch.Warning, "rule 7")
-				db.requireRest(time.Minute)
+				db.requireNoWrites(time.Minute)
 			})
 		}
 	}
@@ -252,7 +252,7 @@ func TestSizeStaysIfItIsNotWhyPodsAreRefused(t *testing.T) {
 	raised(db)
 	db.refusePods("no root", anyPod)
 	db.drain(0)
-	db.requireRest(70 * time.Second)
+	db.requireNoWrites(70 * time.Second)
 	require.EqualValues(t, 2048, db.nextMemory())
 	require.Contains(t, db.lastWatch.Problem, "no root")
 
@@ -372,7 +372,7 @@ func TestRequestOfZeroIsNoEdit(t *testing.T) {
 	})
 	db.run(time.Minute)
 	rescuedFromTheTemplate(db)
-	db.requireRest(time.Minute)
+	db.requireNoWrites(time.Minute)
 	require.EqualValues(t, 1280, db.nextMemory())
 }
 
@@ -406,7 +406,7 @@ func TestPodThatCannotCatchUpCostsNewPodsNothing(t *testing.T) {
 	db.drain(0)
 	db.run(time.Minute)
 	require.EqualValues(t, 2048, db.nextMemory())
-	db.requireRest(time.Minute)
+	db.requireNoWrites(time.Minute)
 }
 
 func TestSuccessorOfAPodThatWasKilledBelowItsTemplateStartsWithThatMemory(t *testing.T) {

@@ -164,7 +164,7 @@ func TestReplicaThatMayNotMoveIsExplainedAndRunsOnceThereIsRoom(t *testing.T) {
 
 				f.Delete("a person", filler)
 				most := 15 * time.Second
-				if db.replicas > 1 && !seesAllPods { // One pod first gets the part that it has settled for, and has to prove that limit.
+				if db.replicas > 1 && !seesAllPods { // One pod first gets the part to which its resize was reduced, and has to prove that limit.
 					most += 20 * time.Second
 				}
 				f.within(most, func() bool { return slices.Min(db.memory()) >= 1100 })
@@ -496,7 +496,7 @@ func TestThrottledReplicaDoesNotMoveIfItsNodeIsNotWhatThrottlesIt(t *testing.T) 
 			db.recommendation.Disruption, db.recommendation.PolicyDisruption = none, none
 			db.run(10 * time.Second)
 			db.do(limitingCPU(corev1.LimitRangeItem{Max: resources(500, 0, 0, 0).Requests}), allowing(rolling))
-			db.offer(db.recommendation)
+			db.setRecommendation(db.recommendation)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

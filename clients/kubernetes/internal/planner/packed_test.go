@@ -42,7 +42,7 @@ func TestRoomIsSharedInAPackedCluster(t *testing.T) {
 
 		evictions := f.countEvictions()
 		if f.seesAllPods {
-			f.requireRest(2 * time.Minute)
+			f.requireNoWrites(2 * time.Minute)
 		} else { // Such an agent asks the kubelets again from time to time.
 			f.runInSteps(2*time.Minute, 2*tick)
 		}
@@ -93,9 +93,9 @@ func (d *driver) requireNoLentCPUFor(pod *corev1.Pod) {
 		if slices.ContainsFunc(d.Pods(), isResizing) {
 			continue
 		}
-		rest := simcluster.SizeOf(asked(pod))
-		rest.CPURequest = max(1, rest.CPURequest-d.lentCPU(isOnNode))
-		smaller := withSize(pod, rest.Resources())
+		reduced := simcluster.SizeOf(asked(pod))
+		reduced.CPURequest = max(1, reduced.CPURequest-d.lentCPU(isOnNode))
+		smaller := withSize(pod, reduced.Resources())
 		smaller.Spec.NodeSelector = map[string]string{corev1.LabelHostname: node.Name}
 		require.Nil(d.t, d.NodeFor(smaller), "%s waits although %s has lent CPU", pod.Name, node.Name)
 	}

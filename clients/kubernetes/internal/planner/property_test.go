@@ -52,7 +52,7 @@ func TestNoChangeCostsAReplica(t *testing.T) {
 		if !hasHiddenPods || len(db.needs) == 0 { // Otherwise the deferred resize of the killed pod may get the room of a drained one.
 			require.NotContains(t, db.memory(), int64(0), "%s", db.last.Reason)
 		}
-		db.requireRest(time.Minute)
+		db.requireNoWrites(time.Minute)
 	})
 }
 

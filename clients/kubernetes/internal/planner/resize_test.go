@@ -314,7 +314,7 @@ func TestCPUDoesNotWaitForMemoryThatTheKubeletLacks(t *testing.T) {
 	db.recommend(900, 2048, none)
 	db.settle(6 * time.Minute)
 	require.Equal(t, cpu{900}, cpuIn(granted(db.pod(0))))
-	db.requireRest(5 * time.Minute)
+	db.requireNoWrites(5 * time.Minute)
 }
 
 func TestScaleDownSaysWhetherItHasTakenAnythingAway(t *testing.T) {

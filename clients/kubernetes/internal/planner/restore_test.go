@@ -299,7 +299,7 @@ func TestPodWithoutANodeShrinksAlsoAfterItsFieldWasReverted(t *testing.T) {
 	db.within(time.Minute, db.runs)
 }
 
-func TestSizeThatNoPodHasHadIsNoWayBack(t *testing.T) {
+func TestSizeThatNoPodHasHadIsNotRestored(t *testing.T) {
 	db := newService(t, withReplicas(1))
 	db.change(500, 2048)
 	db.run(time.Minute)

@@ -200,7 +200,7 @@ func TestPodsAreReplacedOnceAndNotAgainIfThatIsUndone(t *testing.T) {
 			lowerByRestart(db)
 			db.run(time.Minute)
 			db.do(test.after)
-			db.offer(db.recommendation)
+			db.setRecommendation(db.recommendation)
 			db.run(2 * time.Minute)
 			require.Equal(t, test.changes, db.templateChanges())
 			require.Contains(t, db.last.Reason, test.reason)
@@ -320,7 +320,7 @@ func TestResizeThatIsLeftDoesNotRepeatAFailedRollout(t *testing.T) {
 	require.EqualValues(t, 1024, memoryOf(db.template()))
 }
 
-func TestRolloutThatIsUnderWayKeepsItsWayBack(t *testing.T) {
+func TestRolloutThatIsUnderWayKeepsTheSizeToRestore(t *testing.T) {
 	for name, change := range map[string]func(*service){
 		"its first pod does not get ready": func(db *service) {
 			db.holdStart()

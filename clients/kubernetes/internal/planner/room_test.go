@@ -59,7 +59,7 @@ func TestLentCPUGivesWayToAPodThatWaits(t *testing.T) {
 	}
 }
 
-func TestLoanRestsForTenMinutesAndThenTakesWhatIsFree(t *testing.T) {
+func TestLendingPausesForTenMinutesAndThenTakesWhatIsFree(t *testing.T) {
 	f, web := lendingFleet(t)
 	f.addPod("", 1000, 0, nil)
 	f.run(9 * time.Minute)
@@ -230,7 +230,7 @@ func TestNodeThatAPodHasNotTakenIsNotTriedAgain(t *testing.T) {
 	f.addPod("", 1000, 0, nil)
 	f.run(12 * time.Minute)
 	require.EqualValues(t, 2000, web.cpuRequest())
-	f.requireRest(15 * time.Minute)
+	f.requireNoWrites(15 * time.Minute)
 }
 
 func TestWithoutSightLentCPUGivesWayToAPodOfAFollowedNamespace(t *testing.T) {
@@ -310,8 +310,8 @@ func TestLentCPUGivesWayOnlyToAPodThatWaitsForIt(t *testing.T) {
 		"the scheduler preempts for it": {waiting("Insufficient cpu", "node-0"), false},
 	} {
 		inventory := room.Inventory{Nodes: list[corev1.Node](f, ""), Neighbours: append(f.neighbours(), room.NeighbourOf(test.pod)), SeesAllPods: true}
-		rests := f.rests.Renewed(&room.Cluster{Inventory: inventory, Commitments: []room.Commitments{web.remembers.stake}}, f.Now())
-		require.Equal(t, test.givesWay, !rests.IsEmpty(), name)
+		pauses := f.loanPauses.Renewed(&room.Cluster{Inventory: inventory, Commitments: []room.Commitments{web.remembers.commitments}}, f.Now())
+		require.Equal(t, test.givesWay, !pauses.IsEmpty(), name)
 	}
 }
 

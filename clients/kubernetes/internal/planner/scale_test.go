@@ -74,7 +74,7 @@ func undoneTo(replicas int) func(*service) {
 	return func(db *service) {
 		db.run(20 * time.Second)
 		db.scale(replicas)
-		db.offer(db.recommendation)
+		db.setRecommendation(db.recommendation)
 	}
 }
 
@@ -83,14 +83,14 @@ func scaledBackLater(db *service) {
 	db.run(20 * time.Second)
 	db.Step(db.Now().Add(2 * time.Hour))
 	db.scale(3)
-	db.offer(db.recommendation)
+	db.setRecommendation(db.recommendation)
 }
 
 // raisedByOperator has the operator replace all pods for a raise, of which the server has yet to learn.
 func raisedByOperator(db *service) {
 	raise(db)
 	db.within(2*time.Minute, func() bool { return !db.isApplying })
-	db.offer(db.recommendation)
+	db.setRecommendation(db.recommendation)
 }
 
 func ownResource(db *service) {

@@ -12,8 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// server derives the recommendations of a service. It answers a kill with a quarter more memory, and throttling with twice the CPU,
-// which is temporary but never taken back.
+// server stands in for Tidemark's server in tests that do not set the recommendations of a service themselves. It answers an OOM kill
+// with a quarter more memory, and throttling with twice the CPU, which is temporary but never taken back.
 type server struct {
 	service *service
 
@@ -26,7 +26,7 @@ type server struct {
 	recordsRead             int
 }
 
-// evaluate offers a recommendation if it differs from the last.
+// evaluate gives the agent a new recommendation if it differs from the last.
 func (v *server) evaluate() {
 	s, current := v.service, v.currentSize()
 	if current == (pods.Size{}) {
@@ -39,7 +39,7 @@ func (v *server) evaluate() {
 		return
 	}
 	r.EvaluateTime = timestamppb.New(s.Now())
-	s.offer(r)
+	s.setRecommendation(r)
 	s.isApplying = target != current
 	if s.isApplying {
 		s.Narrate("the server recommends %s for %s", target, s.id())

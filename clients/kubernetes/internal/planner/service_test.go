@@ -51,8 +51,8 @@ func (s *service) id() string {
 	return s.namespace + "/" + s.name
 }
 
-// offer gives the agent a new recommendation.
-func (s *service) offer(r *tidemarkv1.Recommendation) {
+// setRecommendation gives the agent a new recommendation.
+func (s *service) setRecommendation(r *tidemarkv1.Recommendation) {
 	s.recommendation, s.isApplying = r, true
 	s.remembers.isPending, s.remembers.applyAt, s.remembers.reconcileAt = false, time.Time{}, time.Time{}
 }
@@ -76,7 +76,7 @@ func (s *service) recommend(cpuMillis int32, memory int64, disruption tidemarkv1
 	r.Current, r.CurrentLimits = pods.SizeOf(has).ToAPI(w)
 	r.Target = &tidemarkv1.Size{CpuMillis: cpuMillis, MemoryBytes: memory * mi, Replicas: w.Replicas}
 	_, r.TargetLimits = pods.SizeOf(pods.Resized(has, r.GetTarget())).ToAPI(w)
-	s.offer(r)
+	s.setRecommendation(r)
 	return r
 }
 

@@ -61,7 +61,7 @@ func (s *service) step(cause trigger) planner.Decision {
 		s.recordSizes(snapshot, &action)
 		written, err := s.execute(&action)
 		if err == nil {
-			s.remembers.history, s.remembers.stake = action.History, action.Commitments
+			s.remembers.history, s.remembers.commitments = action.History, action.Commitments
 			s.said = append(s.said, action.Reason, action.Problem, action.Notice)
 			return action
 		}
@@ -77,7 +77,7 @@ func (s *service) step(cause trigger) planner.Decision {
 // snapshot returns what the agent has in its caches and its memory.
 func (s *service) snapshot(cause trigger) *planner.Snapshot {
 	snapshot := &planner.Snapshot{
-		Service: s.read(), Agent: s.agent, History: s.remembers.history, IsReported: true, LoanPauses: s.rests, Rejections: map[string]error{},
+		Service: s.read(), Agent: s.agent, History: s.remembers.history, IsReported: true, LoanPauses: s.loanPauses, Rejections: map[string]error{},
 	}
 	snapshot.LastNewPod, snapshot.SizeRecords = s.remembers.lastNewPod, s.sizeRecords
 	if cause == byAdmission || s.remembers.isPending {
@@ -159,7 +159,7 @@ func (s *service) readConstraints(snapshot *planner.Snapshot) {
 	}
 	for _, other := range s.services {
 		if other != s {
-			known.Kept = append(known.Kept, other.remembers.stake.Kept...)
+			known.Kept = append(known.Kept, other.remembers.commitments.Kept...)
 		}
 	}
 	if s.owner == clickHouse {

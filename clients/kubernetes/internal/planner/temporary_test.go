@@ -232,7 +232,7 @@ func TestGivingBackKeepsWhatTheOwnerAddedDuringTheSurge(t *testing.T) {
 	db.setTemplate(resources(800, 800, 1024, 1024))
 	db.run(2 * time.Minute)
 	db.requireCPU(two)
-	db.offer(giveBack)
+	db.setRecommendation(giveBack)
 	db.run(time.Minute)
 	db.requireCPU(cpu{800, 800})
 }
@@ -255,7 +255,7 @@ func TestTemporaryCPUMakesRoomForANewReplica(t *testing.T) {
 			for _, pod := range db.pods() {
 				requested += cpuOf(pod)[0]
 			}
-			require.EqualValues(t, 6000, requested, "after its rest, the surge gets what is left")
+			require.EqualValues(t, 6000, requested, "after the pause in lending, the surge gets what is left")
 		})
 	}
 }

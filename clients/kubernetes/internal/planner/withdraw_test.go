@@ -161,7 +161,7 @@ func TestRaiseThatTheRuntimeFailsToMakeOnAFullNodeIsKeptFromNewPods(t *testing.T
 	db.run(time.Minute)
 	require.EqualValues(t, 1124, memoryOf(asked(db.pod(0))))
 	require.EqualValues(t, 1024, db.nextMemory())
-	db.requireRest(2 * time.Minute)
+	db.requireNoWrites(2 * time.Minute)
 }
 
 func TestKilledPodNeverStopsAskingForTheSakeOfAReplicaWithoutANode(t *testing.T) {

@@ -10,7 +10,8 @@
 //
 //  1. Prepare the facts (facts.go). newFacts works on a copy of the history: it finds the author of each past change, and removes what
 //     no longer counts, such as the kills of a release that was rolled back. It then asks the policy's [Rule] what the usage calls for.
-//  2. Revert the overrides that have ended (override_revert.go). An override is a pin or a minimum that a person has set for a time.
+//  2. Revert the overrides that have ended (override_revert.go). An override is what a person has set for a time: here a pin,
+//     which is a chosen size, or a minimum. The third kind, a hold, is applied by the server.
 //  3. Find the floors (floor.go). A [Floor] is the least that the service should have for one cause, such as a past OOM kill.
 //     Each floor sees only the facts, and no other floor.
 //  4. Take the highest of the rule's amount and the floors, within the caps on raises (floor.go). That is Decision.Need.
@@ -39,6 +40,10 @@
 //	floor_     the floors, one subject in each file, with the caps and guardrails of that subject (mostly stage 3)
 //	hpa_       with hpa.go, services that an autoscaler scales: a floor (stage 3), a guardrail (stage 6) and advice (stage 7)
 //	explain_   the calculation in words, the deciding reasons and advice (mostly stage 7)
+//
+// floor.go lists all floors. A few of them lie with their subject instead, as in past_owner.go and input_pods.go.
+//
+// manual_test.go checks the amounts and times in docs/reference/floors.md, and guards_test.go has a case for each floor and guardrail.
 //
 // # Subfolders
 //

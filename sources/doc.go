@@ -3,7 +3,8 @@
 // from outages of either.
 //
 // Begin with [Cron], the simplest source, and with [Repeat] for one of your own. [ClickHouse] requests an evaluation for each new signal in
-// the tables. The larger sources have folders of their own, and like these know the server only by its API:
+// the tables. All sources know the server only by its API. Those for Prometheus and outside recommenders can also be given the tables,
+// and then write to them directly. The larger sources have folders of their own:
 //
 //   - kubernetes reads sizes and OOM kills from an API server, and usage from the kubelets.
 //   - prometheus reads the same from Prometheus.

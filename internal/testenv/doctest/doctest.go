@@ -43,7 +43,7 @@ func Read(tb testing.TB, name string) string {
 // Pages returns the pages that users read.
 func Pages(tb testing.TB) (pages []string) {
 	tb.Helper()
-	for _, pattern := range []string{"*.md", "*/README.md", "docs/*/*.md", "examples/*/*.md", "deploy/helm/*/*.md"} {
+	for _, pattern := range []string{"*.md", "*/README.md", "docs/*/*.md", "examples/*/*.md", "deploy/helm/*/*.md", "clients/*/internal/*/*.md"} {
 		found, err := fs.Glob(os.DirFS(Path(".")), pattern)
 		require.NoError(tb, err)
 		pages = append(pages, found...)

@@ -8,5 +8,5 @@
 //   - A sequence is a random cluster with random events, in which seven guarantees have to hold (sequence_test.go, guarantees_test.go).
 //   - A handover has this agent finish a change that a released agent has begun (handover_test.go, changes_test.go).
 //
-// CONTRIBUTING.md says how to run and extend all this.
+// README.md says how to run and extend all this.
 package simulation

@@ -46,6 +46,9 @@ const (
 // note). It may also add a boost, which is extra CPU while the pod starts.
 //
 // The webhook does not call Tidemark's server, and never refuses a pod.
+//
+// The agent may run as several replicas, of which one acts. The others are standbys, and forward the webhook's calls to that one if they
+// can.
 type admission struct {
 	*Controller
 
@@ -54,7 +57,7 @@ type admission struct {
 	registered       atomic.Bool                                            // the API server trusts the certificate
 	replicaTransport *http.Transport                                        // to the webhooks of the other replicas
 
-	// When many pods are created at once, their calls share reads and computations through these caches. See newPod.
+	// When many pods are created at once, their calls share reads and computations through these caches.
 	namespaceReads *burstCache[*corev1.Namespace]
 	jobReads       *burstCache[workloadKey]
 	workloadReads  *burstCache[*pods.Workload]
@@ -63,10 +66,10 @@ type admission struct {
 	limitReads     *burstCache[planner.Constraints]
 	placements     *burstCache[placement]
 	admittedSizes  *burstCache[map[string]pods.Size]
-	noteWrites     atomic.Int64 // counts writes of notes, so that no call shares a read from before a write
-	endReads       context.CancelFunc
+	noteWrites     atomic.Int64       // counts writes of notes, so that no call shares a read from before a write
+	endReads       context.CancelFunc // cancels the reads of these caches that are still running
 
-	expectedUnsized *utilcache.Expiring // by workloadKey; see expectUnsizedPod
+	expectedUnsized *utilcache.Expiring // the workloads whose new pod was left without its noted size on purpose
 	evictionTokens  sync.Map            // by token, whether the webhook has been called for that dry run; see isCalledFor
 }
 
@@ -137,7 +140,8 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.actuator.Logger.DebugContext(ctx, "admitted a pod unchanged", "namespace", request.Namespace, "error", err)
 	} else if patch != nil {
 		response.Patch, response.PatchType = patch, new(admissionv1.PatchTypeJSONPatch)
-		a.follow(request.Namespace) // Watch the namespace, to restore the earlier size if the pod cannot start.
+		// Watch the namespace, so that the agent notices if the pod cannot start with this size, and restores the earlier one.
+		a.follow(request.Namespace)
 		a.actions.WithLabelValues("admit").Inc()
 	}
 	if namespace := a.namespace(request.Namespace); namespace != nil {
@@ -148,7 +152,7 @@ func (a *admission) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // mutate returns the patch for a new pod, or nil. The context must have the API server's deadline.
 func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRequest) ([]byte, error) {
-	if request.Kind.Kind == "Eviction" {
+	if request.Kind.Kind == "Eviction" { // Evictions are never changed. They only show that the API server calls the webhook.
 		return nil, a.recordEvictionCall(ctx, request)
 	}
 	if request.Kind.Kind != "Pod" || request.Operation != admissionv1.Create {
@@ -160,13 +164,16 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	}
 	before.Namespace = request.Namespace
 	pod, isDryRun := before.DeepCopy(), request.DryRun != nil && *request.DryRun
+	// The agent asks whether a size would be admitted by creating a pod, a probe, in a dry run. A probe has to keep the size that it asks
+	// about, and must not get the noted size.
 	if isDryRun && a.prober.AdmitProbe(pod) {
 		return patchBetween(&before, pod)
 	}
 	if !a.isSizing(request.Namespace) {
 		return nil, nil
 	}
-	// A standby replica of the agent that has forwarded this call waits for half of the timeout. All optional work has to end before that.
+	// A standby that has forwarded this call waits for half of the timeout. So all optional work has to end before that: the reads after
+	// 4/16 of the time, the check where the pod fits after 6/16, and the dry run after 7/16.
 	deadline, _ := ctx.Deadline()
 	now, left := time.Now(), time.Until(deadline)
 	call := &newPod{
@@ -213,8 +220,8 @@ func (a *admission) isSizing(namespace string) bool {
 	return a.Covers(namespace) && !planner.IsStopped(pause)
 }
 
-// forgetWorkload must be called after a note was written. It drops earlier reads of the workload, so that the webhook waits for a new read
-// unless an informer has the note. The admission may be nil.
+// forgetWorkload must be called after a note was written, so that the next pod does not get the size of the old note. It drops the earlier
+// reads of the workload. The webhook then waits for a new read, unless an informer has the note. The admission may be nil.
 func (a *admission) forgetWorkload(key workloadKey) {
 	if a == nil {
 		return
@@ -225,8 +232,8 @@ func (a *admission) forgetWorkload(key workloadKey) {
 	}
 }
 
-// awaitPod records that the webhook has seen a pod of a workload, which should appear soon. If none has appeared after maxPodCreationTime,
-// the workload is reconciled. See hasLostPod.
+// awaitPod records that the webhook has answered for a new pod of a workload, which should appear soon. The informer for pods removes the
+// record when one does. If none has appeared after maxPodCreationTime, the workload is reconciled, and hasLostPod reports the loss.
 func (a *admission) awaitPod(w *pods.Workload) {
 	key, now := keyOf(w), time.Now()
 	if _, isAwaited := a.awaitedPods.LoadOrStore(key, now); isAwaited {
@@ -237,7 +244,7 @@ func (a *admission) awaitPod(w *pods.Workload) {
 			return // A pod has appeared.
 		}
 		// If the workload has all its pods, its controller has not tried to create one. The call was then somebody else's, as anybody can
-		// call the webhook, and it must not cancel the workload's next boost.
+		// call the webhook. Forget it, because a lost pod would cancel the workload's next boost.
 		if c := a.cachesOf(key.namespace); c != nil && c.hasAllPods(key) {
 			a.awaitedPods.CompareAndDelete(key, now)
 		}
@@ -295,7 +302,8 @@ func (k *Controller) mayHaveNotes(key workloadKey) bool {
 	}
 	if key.kind != pods.Job {
 		w, _ := c.lastKnown(key)
-		return w == nil || w.Operated != nil || note.HasAny(w) // Custom resources are not watched.
+		// An operator's workload may have notes on its custom resource, which is not watched.
+		return w == nil || w.Operated != nil || note.HasAny(w)
 	}
 	return slices.ContainsFunc(c.cronJobsIn(key.namespace), k.mayHaveNotes)
 }
@@ -311,11 +319,13 @@ func (a *admission) checkSized(pod *corev1.Pod) {
 	}
 	key := a.actuator.Operators.ownerOf(pod)
 	if key.kind == pods.Job {
-		key = cronJobByName(key)
+		key = cronJobByName(key) // The note is on the CronJob, whose name is a part of the Job's.
 	}
 	namespace := a.namespace(pod.Namespace)
 	w, _ := a.cachesOf(pod.Namespace).lastKnown(key)
 	_, isExpected := a.expectedUnsized.Get(key)
+	// Nothing is wrong if the workload is unknown or not the agent's to change, or if the size was left out on purpose. A boost shows that
+	// the webhook has answered.
 	if namespace == nil || w == nil || isExpected || w.CheckOwnership() != nil || len(boostedContainers(pod)) > 0 {
 		return
 	}
@@ -323,9 +333,11 @@ func (a *admission) checkSized(pod *corev1.Pod) {
 	if now.Sub(created) > time.Minute {
 		return // The watch has been interrupted, so the pod may have been resized since.
 	}
-	w = withAmountsOf(pod, w) // A pod with the size of another template, or from another webhook, is no failure.
+	// Ask what the webhook would make of the pod as it is, with the pod's size in place of the template's. The size may come from an older
+	// template or from another webhook, and that is no failure.
+	w = withAmountsOf(pod, w)
 	for _, container := range kube.LongRunning(&pod.Spec) {
-		wasNoted := !note.Read(w, container.Name, now).ChangeTime().After(created)
+		wasNoted := !note.Read(w, container.Name, now).ChangeTime().After(created) // The note is older than the pod.
 		if wasNoted && pods.SizeOf(note.Admit(w, container, now)) != pods.SizeOf(container.Resources) {
 			namespace.warnOfUnsizedPod(a.options.Monitor, pod.Name)
 			return

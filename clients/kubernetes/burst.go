@@ -10,8 +10,9 @@ import (
 	utilcache "k8s.io/apimachinery/pkg/util/cache"
 )
 
-// The webhook needs some reads from the API server for each new pod. When a Deployment is scaled up by 500 pods, it must not repeat those
-// reads 500 times. Plain caching would be wrong too, because people edit something and delete a pod right away.
+// The agent's admission webhook needs some reads from the API server for each new pod. When a Deployment is scaled up by 500 pods, it must
+// not repeat those reads 500 times. Plain caching would be wrong too: people edit a workload and delete its pod right away, and expect the
+// new pod to reflect the edit.
 //
 // So the first freshCalls calls in a row each get a result of their own. Any further calls are a burst, and share one result for each
 // burstInterval.
@@ -49,8 +50,8 @@ func newBurstCache[V any](serving context.Context, k *Controller) *burstCache[V]
 	return &burstCache[V]{controller: k, serving: serving, bursts: utilcache.NewExpiring()}
 }
 
-// start begins some work in the background. During a burst, it returns the latest task for the key instead. The work continues after the
-// time due, so that later calls can use its result. It is canceled when the webhook stops.
+// start begins some work in the background. During a burst, it returns the latest task for the key instead. Callers wait for the task until
+// due. The work continues after that, and after ctx ends, so that later calls can use its result. It is canceled when the webhook stops.
 func (c *burstCache[V]) start(ctx context.Context, key any, due time.Time, work func(context.Context) (V, error)) *task[V] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,7 +65,7 @@ func (c *burstCache[V]) start(ctx context.Context, key any, due time.Time, work 
 	}
 	t := &task[V]{due: due, done: make(chan struct{})}
 	b.latest = t
-	c.bursts.Set(key, b, freshCalls*burstInterval) // By then the limiter has all its tokens again.
+	c.bursts.Set(key, b, freshCalls*burstInterval) // The entry can expire then, as its limiter would have all its tokens again.
 	go func() {
 		defer close(t.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), maxAdmissionTimeout)
@@ -86,6 +87,7 @@ func (t *task[V]) wait(ctx context.Context) (value V, err error) {
 	case <-t.done:
 	case <-ctx.Done():
 	}
+	// If both channels were ready, the select has chosen at random. A result that is there has to win, even after the deadline.
 	select {
 	case <-t.done:
 		return t.value, t.err

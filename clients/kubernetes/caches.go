@@ -30,6 +30,9 @@ import (
 
 // This file has the informers for pods and workloads. Each event enqueues the workload that it concerns. To save memory in large clusters,
 // the caches keep only the fields that the agent reads (see strip), so most writes are decided from fresh reads instead.
+//
+// The agent is Tidemark's controller in the cluster, which resizes pods in place. It stores the applied size in an annotation of the
+// workload, a "note", from which its webhook sizes new pods. A "step" is one decision for one container of a workload, and its execution.
 
 // resizeAnswerLifetime is how long the pod that a resize returns replaces the cached pod while the watch lags. After that, the agent asks
 // the API server whether the kubelet has applied the resize.
@@ -47,11 +50,13 @@ func (k builtInKind) isForbidden(missing []permission) bool {
 	return slices.ContainsFunc(k.watchPermissions(), func(r permission) bool { return slices.Contains(missing, r) })
 }
 
-// caches hold the pods and workloads of a namespace or of the whole cluster. Once they are synced, they can be used as a reader.
+// caches hold the pods and workloads of a namespace or of the whole cluster. Once they are synced, a step can read from them instead of
+// from the API server.
 type caches struct {
 	controller *Controller
 	informers  map[builtInKind]*watch.Informer
-	// constraints has the informers of those constraintKinds that the agent may watch. Nothing waits for them to sync.
+	// constraints has the informers for ResourceQuotas, LimitRanges, PodDisruptionBudgets and HorizontalPodAutoscalers, as far as the agent
+	// may watch them. Nothing waits for them to sync.
 	constraints map[builtInKind]*watch.Informer
 	// latest has the objects of the informers, or the result of the agent's own write until the watch has caught up with it.
 	latest map[builtInKind]cache.MutationCache
@@ -90,6 +95,7 @@ func (k *Controller) startCaches(ctx context.Context, running *sync.WaitGroup, n
 	for kind, informer := range c.informers {
 		running.Go(func() {
 			informer.Run(ctx)
+			// The watch has ended. Clear its problem from the agent's status, and drop what the Controller remembers of its objects.
 			k.options.Monitor.SetProblem(watch.Subject(kind.resource, namespace), nil)
 			for _, object := range informer.List() {
 				c.OnDelete(object)
@@ -108,14 +114,14 @@ func boostedNamespace(object any) ([]string, error) {
 	return nil, nil
 }
 
-// serve gives the caches to a namespace once they are synced. Its workloads are reconciled then, and once more when ctx ends, which
-// clears their problems.
+// serve makes the caches available to the steps in a namespace once they are synced, and blocks until ctx ends. The namespace's workloads
+// are reconciled at the start, and once more at the end, which clears their problems from the agent's status.
 func (c *caches) serve(ctx context.Context, n *namespace) {
 	if !cache.WaitForCacheSync(ctx.Done(), c.informers[podKind].HasSynced) {
 		return
 	}
-	// A change needs only the informer of pods, and reads its workload from the API server. So let changes begin after a second even if
-	// other informers are still syncing, as one of them may be urgent.
+	// Changes in the namespace wait for setStarted. A change needs only the informer of pods, and reads its workload from the API server.
+	// So let changes begin after a second even if other informers are still syncing, because a change may be urgent.
 	late := time.AfterFunc(time.Second, n.setStarted)
 	defer late.Stop()
 	for _, informer := range c.informers {
@@ -144,12 +150,12 @@ func (c *caches) enqueueAll(namespace string) {
 func (c *caches) OnAdd(object any, isInitial bool) {
 	pod, isPod := object.(*corev1.Pod)
 	if isPod && !isInitial {
-		c.controller.admission.checkSized(pod)
-		c.controller.awaitedPods.Delete(c.keyOf(pod))
+		c.controller.admission.checkSized(pod)        // Warn if the webhook has missed the pod.
+		c.controller.awaitedPods.Delete(c.keyOf(pod)) // A pod that the webhook has answered for was indeed created.
 	}
 	isBoosted := isPod && len(boostedContainers(pod)) > 0
 	if isBoosted && c.controller.Covers(pod.Namespace) {
-		c.controller.follow(pod.Namespace) // The boost has to end even if no recommendation arrives.
+		c.controller.follow(pod.Namespace) // Reconcile this namespace: the boost has to end even if no recommendation arrives.
 	}
 	c.OnUpdate(nil, object)
 }
@@ -169,13 +175,13 @@ func (c *caches) OnDelete(object any) {
 func (c *caches) OnUpdate(old, object any) {
 	oldPod, _ := old.(*corev1.Pod)
 	pod, _ := object.(*corev1.Pod)
-	c.controller.cgroups.Observe(oldPod, pod, time.Now())
-	c.controller.sharer.neighbours.observe(oldPod, pod)
+	c.controller.cgroups.Observe(oldPod, pod, time.Now()) // tracks the memory limits that a kubelet may not have put in force
+	c.controller.sharer.neighbours.observe(oldPod, pod)   // tracks all pods, to compute the free capacity of nodes
 	if object == nil {
 		object = old
 	}
 	switch key := c.keyOf(object); {
-	case c.controller.namespace(key.namespace) == nil:
+	case c.controller.namespace(key.namespace) == nil: // The agent has no work in this namespace.
 	case key == anyCronJob(key.namespace):
 		for _, cronJob := range c.cronJobsIn(key.namespace) {
 			c.controller.enqueue(cronJob)
@@ -201,7 +207,9 @@ func (c *caches) cronJobsIn(namespace string) (keys []workloadKey) {
 func (c *caches) keyOf(object any) workloadKey {
 	switch object := object.(type) {
 	case *corev1.Pod:
-		if pods.IsFailingJobPod(object) { // A guess from the Job's name is enough to have the CronJob reconciled.
+		// The pod of a Job is unschedulable or OOM-killed, so its CronJob has to be reconciled. A guess from the Job's name is enough for
+		// that.
+		if pods.IsFailingJobPod(object) {
 			return cmp.Or(cronJobByName(c.controller.actuator.Operators.ownerOf(object)), anyCronJob(object.Namespace))
 		}
 		return c.controller.actuator.Operators.ownerOf(object)
@@ -219,6 +227,7 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Worklo
 	if isWatched {
 		return w, nil
 	}
+	// All workloads of the built-in kinds are watched, so one that is not cached does not exist.
 	if _, isBuiltIn := builtInKinds[key.kind]; isBuiltIn && c.getBuiltIn(key) == nil {
 		c.operatorWorkloads.Delete(key)
 		return nil, apierrors.NewNotFound(appsv1.Resource(key.kind), key.name)
@@ -241,6 +250,8 @@ func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
 	actuator := c.controller.actuator
 	if object := c.getBuiltIn(key); object != nil {
 		w := pods.NewWorkload(object, actuator.Operators.enabled()...)
+		// The cached object is enough unless it belongs to a strict operator, which may delete it or replace its pods when it finds a
+		// change. The notes are then not on the object, but on the custom resource or in memory.
 		if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind == nil || w.StrictOperator == "" {
 			actuator.addNotes(w)
 			return w, kind == nil
@@ -295,6 +306,7 @@ func (c *caches) hasAllPods(key workloadKey) bool {
 	return len(running) >= int(w.Replicas)
 }
 
+// listPods returns the cached pods of a workload, sorted by name. For a CronJob, those are the pods of its active Jobs.
 func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, error) {
 	objects, err := c.latest[podKind].ByIndex(byWorkload, keyOf(w).path())
 	for _, job := range w.ActiveJobs {
@@ -313,7 +325,9 @@ func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, er
 	return found, err
 }
 
-// These small entries replace the managed fields of a cached workload. They keep only who created it, and when its mode was last written.
+// These small entries replace the managed fields of a cached workload. They keep the two facts that the agent reads from those. The owner
+// of the selector has created the workload, and may be an operator. The owner of the annotation tidemark.dev/mode, by which a team turns
+// sizing on or off, has the time at which that was last written.
 var (
 	ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
 	ownsMode     = metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + labelname.OwnPrefix + modeSetting + `":{}}}}`)
@@ -351,13 +365,15 @@ func strip(object runtime.Object) runtime.Object {
 		object.Labels = labels // The anti-affinities of other pods select it by them.
 		placement := object.Spec
 		stripSpec(&object.Spec)
-		// Keep where a pending pod may run. The agent takes back temporary CPU for that pod only on such nodes.
+		// Keep where a pending pod may run. The agent lends spare CPU to pods for a while, and takes it back to make room for a pending pod
+		// only on such nodes. Of a scheduled pod, keep only the anti-affinity that keeps other pods off its node.
 		if placement.NodeName == "" {
 			object.Spec.NodeSelector, object.Spec.Affinity, object.Spec.Tolerations = placement.NodeSelector, placement.Affinity, placement.Tolerations
 		} else if terms := room.RequiredAntiAffinity(&placement); len(terms) > 0 {
 			object.Spec.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: terms}}
 		}
 		stripStatus(object)
+		// Keep only the annotations in which the webhook has recorded a boost, or an init container that it has resized.
 		maps.DeleteFunc(object.Annotations, func(key, _ string) bool {
 			return !strings.HasPrefix(key, kube.BoostPrefix) && !strings.HasPrefix(key, kube.InitPrefix)
 		})
@@ -368,6 +384,7 @@ func strip(object runtime.Object) runtime.Object {
 	return object
 }
 
+// stripMeta keeps the labels and annotations that the agent reads, and the managed fields that show who has resized a pod.
 func stripMeta(meta *metav1.ObjectMeta) {
 	meta.Labels, meta.Annotations = stripKeys(meta.Labels), stripKeys(meta.Annotations)
 	var resizes []metav1.ManagedFieldsEntry

@@ -30,7 +30,8 @@ import (
 const (
 	// certificateAge is longer than any process runs. The key is never stored, so it is gone when the process ends.
 	certificateAge = 10 * 365 * 24 * time.Hour
-	// otherAuthorities is how many certificates stay in the caBundle for other agents, such as the one that this one replaces.
+	// otherAuthorities is how many certificates of other agents stay in the caBundle. During a rollout of the agent, the old pod still
+	// serves the webhook, and the API server has to trust both.
 	otherAuthorities = 4
 )
 
@@ -64,7 +65,7 @@ func (a *admission) readCertificate() (*tls.Certificate, error) {
 
 func (a *admission) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if files := a.files.Load(); files != nil {
-		keyPair, problem := files.Get()
+		keyPair, problem := files.Get() // While the files are invalid, this is the last good certificate, with an error.
 		a.options.Monitor.SetProblem("admission", problem)
 		return keyPair, nil
 	}
@@ -74,7 +75,8 @@ func (a *admission) getCertificate(*tls.ClientHelloInfo) (*tls.Certificate, erro
 	return nil, errors.New("the webhook's configuration has not been read yet")
 }
 
-// register provides the webhook's certificate, from files or else by generating one.
+// register provides the webhook's certificate. With files, it returns once they are read. Otherwise it generates a certificate, and keeps
+// it in the caBundle until ctx ends.
 func (a *admission) register(ctx context.Context) error {
 	if a.options.AdmissionCert == "" {
 		return a.maintainBundle(ctx)
@@ -85,7 +87,8 @@ func (a *admission) register(ctx context.Context) error {
 	}
 	a.files.Store(files)
 	a.registered.Store(true)
-	if a.election == nil { // With several replicas, readiness has further conditions: see becomeReady.
+	// A single agent is ready now. With several replicas, becomeReady waits until this one can answer the webhook's calls by itself.
+	if a.election == nil {
 		a.options.Monitor.SetReady()
 	}
 	return nil
@@ -121,16 +124,18 @@ func (a *admission) maintainBundle(ctx context.Context) error {
 			err = a.publish(ctx, object.(*registrationv1.MutatingWebhookConfiguration).DeepCopy())
 		}
 		a.registered.Store(err == nil)
+		// Retry a failure after a while. After a success, wait for the next change of the configuration. A conflict is no problem to
+		// report, because the watch is about to deliver the newer version.
 		delay := planner.BlockedInterval
 		if err == nil {
 			delay = planner.Never
 			a.options.Monitor.SetProblem("admission", nil)
-			a.options.Monitor.SetReady() // The Service must reach the webhook even while Tidemark's server is unreachable.
+			a.options.Monitor.SetReady() // Do not wait for Tidemark's server: the webhook's Service routes only to ready pods.
 		} else if !apierrors.IsConflict(err) {
 			a.actuator.Logger.WarnContext(ctx, "the admission webhook is off", "error", err)
 			a.options.Monitor.SetProblem("admission", fmt.Errorf("the admission webhook is off: %w", err))
 		}
-		ctxtime.Sleep(ctx, time.Second) // in case something else keeps resetting the caBundle
+		ctxtime.Sleep(ctx, time.Second) // Avoid a tight loop if something else keeps resetting the caBundle.
 		select {
 		case <-changed:
 		case <-time.After(delay):

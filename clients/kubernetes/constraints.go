@@ -28,6 +28,9 @@ import (
 //
 // Hundreds of pods may be OOM-killed at once, so a rescue (an urgent scale-up) takes these objects from watches. Any other change has the
 // time to list them from the API server.
+//
+// A service is one container of a workload. The read methods add to s.Constraints, from which the planner, the package that makes the
+// decision, learns what is allowed.
 
 var (
 	quotaKind      = builtInKind{"", "resourcequotas", &corev1.ResourceQuota{}}
@@ -38,11 +41,12 @@ var (
 	constraintKinds = []builtInKind{quotaKind, limitRangeKind, budgetKind, horizontalKind}
 )
 
-// verticalLifetime is how long rescues share the VerticalPodAutoscalers of a namespace, or the answer that the cluster has no such kind.
+// verticalLifetime is how long rescues reuse a list of the VerticalPodAutoscalers in a namespace, or the answer that the cluster has no
+// such kind.
 const verticalLifetime = time.Minute
 
-// watchConstraints runs informers until ctx ends. A failing informer is not reported. Steps then list its objects instead, and report it if
-// that fails too.
+// watchConstraints starts an informer for each of constraintKinds, unless a permission for it is among the missing ones. The informers run
+// until ctx ends. A failing informer is not reported. Steps then list its objects instead, and report an error if that fails too.
 func (c *caches) watchConstraints(ctx context.Context, running *sync.WaitGroup, namespace string, missing []permission) {
 	c.constraints = map[builtInKind]*watch.Informer{}
 	actuator := c.controller.actuator
@@ -61,7 +65,7 @@ func (c *caches) watchConstraints(ctx context.Context, running *sync.WaitGroup, 
 }
 
 // mayUseWatches reports whether the step is for a rescue, and the API server has rejected none of its writes. A rejection suggests that the
-// watches are out of date.
+// watches are out of date. The rescue may be the latest recommendation, or the one that is still being applied (Admitted).
 func (s *step) mayUseWatches() bool {
 	return len(s.Rejections) == 0 && (model.IsRescue(s.Recommendation) || model.IsRescue(s.Admitted))
 }
@@ -116,7 +120,7 @@ func stripConstraint(object runtime.Object) runtime.Object {
 }
 
 // readQuotas adds the ResourceQuotas to the constraints. Their usage changes with each pod and each resize, so a step that may write lists
-// them from the API server. It trusts the watch only if that shows no quotas.
+// them from the API server. It trusts the watch only if that shows no quotas, or if the step reads everything else from the caches too.
 func (s *step) readQuotas(ctx context.Context) (err error) {
 	quotas, ok := watchedObjects[corev1.ResourceQuota](s, quotaKind)
 	if !ok || (len(quotas) > 0 && !s.isFromCaches) {
@@ -126,8 +130,8 @@ func (s *step) readQuotas(ctx context.Context) (err error) {
 	return err
 }
 
-// readQuotasAgain adds a second copy of the quotas, after the pods have been listed. If a pod has come or gone between the reads, one copy
-// shows its share as free, so the planner needs both.
+// readQuotasAgain adds a second copy of the quotas, after the pods have been listed. A pod may be created or deleted between the read of a
+// quota and that of the pods. One of the two copies then shows that pod's share as free, so the planner has to check a raise against both.
 func (s *step) readQuotasAgain(ctx context.Context) error {
 	if len(s.Constraints.Quotas) == 0 {
 		return nil
@@ -140,7 +144,8 @@ func (s *step) readLimitRanges(ctx context.Context) (err error) {
 	return err
 }
 
-// readBudgets never fails, as only evictions need the budgets.
+// readBudgets reads the PodDisruptionBudgets. It stores an error instead of returning it, because only evictions need the budgets, and a
+// resize must not fail for them.
 func (s *step) readBudgets(ctx context.Context) error {
 	s.Constraints.DisruptionBudgets, s.Constraints.DisruptionBudgetsErr = watchedOrListed[policyv1.PodDisruptionBudget](ctx, s, budgetKind)
 	return nil
@@ -170,6 +175,8 @@ type verticalAutoscaler struct {
 	}
 }
 
+// readVerticalAutoscaler looks for a VerticalPodAutoscaler that resizes the running pods of the workload. Follows says that it names
+// Tidemark as its recommender.
 func (s *step) readVerticalAutoscaler(ctx context.Context) error {
 	all, err := s.listVerticalAutoscalers(ctx)
 	for _, autoscaler := range all {
@@ -193,7 +200,7 @@ func (s *step) listVerticalAutoscalers(ctx context.Context) ([]verticalAutoscale
 	}
 	var list struct{ Items []verticalAutoscaler }
 	answer, err := s.actuator.Client.AutoscalingV2().RESTClient().Get().AbsPath("/apis/autoscaling.k8s.io/v1/namespaces", namespace, "verticalpodautoscalers").DoRaw(ctx)
-	if apierrors.IsNotFound(err) { // The kind is not installed.
+	if apierrors.IsNotFound(err) { // The kind is not installed. That holds for all namespaces, so it is cached for all.
 		recent.Set(metav1.NamespaceAll, list.Items, verticalLifetime)
 		return nil, nil
 	}

@@ -38,6 +38,10 @@ import (
 // This file has the Controller, which is where the agent's work in a cluster begins. A service is one container of one workload, with all
 // its replicas. Work for a service arrives in two ways: the agent calls Apply with a recommendation of Tidemark's server, or an informer
 // enqueues the workload for reconcile. Both take a step, which is one decision of the package planner and its execution.
+//
+// The agent (the package agent) receives the recommendations, limits the rate of changes, and reports their results to the server. A
+// "change" is the work on one recommendation, which may take many steps. Pods are resized in place, and the applied size is stored in an
+// annotation of the workload, the "note". An admission webhook gives that size to new pods.
 
 const (
 	reconcileWorkers = 8
@@ -57,7 +61,7 @@ type Options struct {
 	// NamespaceSelector further limits changes to the namespaces whose labels match it at the time. It needs the permission to list
 	// and watch namespaces. It may be nil.
 	NamespaceSelector labels.Selector
-	// Cluster is the name that sources give this cluster. If it is set, services of other clusters are ignored.
+	// Cluster is the name under which this cluster's usage is reported to the server. If it is set, services of other clusters are ignored.
 	Cluster string
 	// Admission is where the admission webhook is served. There is none if it is nil, or in a dry run.
 	Admission net.Listener
@@ -83,30 +87,30 @@ type Controller struct {
 	options  Options
 
 	recommendations cache.ThreadSafeStore // the latest of each service
-	warned          sync.Map              // the last Event of warnTeam, by service
-	outages         sync.Map              // by service, the revision of the recommendation for which reportOutage has reported
+	warned          sync.Map              // by service, the last warning Event about its workload, which is not repeated
+	outages         sync.Map              // by service, the revision of the recommendation for which a missing or failing pod was reported
 	outcomes        sync.Map              // of outcome, by service
 	lastNewPods     sync.Map              // by workloadKey, when the webhook was last called for one of its pods
 	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
-	groupQueue      workqueue.TypedDelayingInterface[string] // the services that have groups; see maintainGroups
-	cgroups         *pods.Cgroups
-	admission       *admission  // nil without a webhook
-	selection       *selection  // nil without Options.NamespaceSelector
-	election        *election   // nil without Options.Lease
-	hasSynced       atomic.Bool // the server has sent all recommendations
+	groupQueue      workqueue.TypedDelayingInterface[string] // the services that have groups: copies of their workload with another size
+	cgroups         *pods.Cgroups                            // the pods whose new memory limit the kubelet may not have put in force
+	admission       *admission                               // nil without a webhook
+	selection       *selection                               // nil without Options.NamespaceSelector
+	election        *election                                // nil without Options.Lease
+	hasSynced       atomic.Bool                              // the server has sent all recommendations
 	actions         *prometheus.CounterVec
 	nodes           nodeCache
 	version         versionCache
-	prober          *dryrun.Prober
-	sharer          *roomSharer
-	newNamespace    chan struct{}
+	prober          *dryrun.Prober // asks by dry runs whether a size would be admitted
+	sharer          *roomSharer    // keeps two services from counting on the same free capacity
+	newNamespace    chan struct{}  // signals that a namespace has to be watched
 
-	refusedEvictions    *utilcache.Expiring // of evictionRefusal
-	noteRemovals        *utilcache.Expiring // see countRemovals
-	volumeLimits        *utilcache.Expiring // see readVolumeLimits
-	sizeRecords         *utilcache.Expiring // of pods.SizeRecord
-	verticalAutoscalers *utilcache.Expiring // see listVerticalAutoscalers
+	refusedEvictions    *utilcache.Expiring // of evictionRefusal: the backoff of each pod whose eviction was refused
+	noteRemovals        *utilcache.Expiring // how often an operator has removed each note
+	volumeLimits        *utilcache.Expiring // how many volumes a CSI driver can attach to each node
+	sizeRecords         *utilcache.Expiring // of pods.SizeRecord: the sizes that each resized container has had
+	verticalAutoscalers *utilcache.Expiring // the VerticalPodAutoscalers of each namespace
 
 	mu         sync.Mutex
 	started    time.Time
@@ -123,7 +127,8 @@ type workloadState struct {
 	services map[serviceID]serviceState
 }
 
-// serviceID identifies a service among those whose workloads have the same namespace and name.
+// serviceID identifies a service among those whose workloads have the same namespace and name. pool is set for a DaemonSet that has a
+// separate service, and size, for each node pool.
 type serviceID struct{ kind, pool, container string }
 
 func idOf(s *planner.Service) serviceID {
@@ -131,15 +136,15 @@ func idOf(s *planner.Service) serviceID {
 }
 
 type serviceState struct {
-	history  planner.History
-	admitted *tidemarkv1.Recommendation // the recommendation that is being applied; see planner.Snapshot.Admitted
+	history  planner.History            // what the planner's last decision has left for its next one
+	admitted *tidemarkv1.Recommendation // the recommendation that has passed the agent's rate limit, until its change ends
 	hasLeft  bool                       // a step has succeeded since the workload opted out or its namespace stopped matching
 }
 
 // outcome is the result of a change that has ended in reconcile, and not in Apply. It is kept for the agent's next call of Apply, because a
 // new step may no longer see why the change has ended.
 type outcome struct {
-	of     *tidemarkv1.Recommendation
+	of     *tidemarkv1.Recommendation // the recommendation whose change has ended
 	size   *tidemarkv1.Size
 	limits *tidemarkv1.Limits
 	err    error
@@ -172,7 +177,7 @@ func NewController(actuator *Actuator, options Options) *Controller {
 	k.sizeRecords, k.verticalAutoscalers = utilcache.NewExpiring(), utilcache.NewExpiring()
 	k.prober = dryrun.NewProber(&probedCluster{actuator.Client, utilcache.NewExpiring()}, clock.RealClock{})
 	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
-		k.actions.WithLabelValues(action)
+		k.actions.WithLabelValues(action) // Export each counter from the start, as 0.
 	}
 	if options.Admission != nil && !actuator.DryRun {
 		k.admission = newAdmission(k)
@@ -229,11 +234,11 @@ func (k *Controller) work(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if !k.IsActing() {
+		if !k.IsActing() { // Another replica of the agent holds the Lease. A takeover enqueues all workloads again.
 			k.queue.Done(key)
 			continue
 		}
-		again := 5 * planner.PollInterval
+		again := 5 * planner.PollInterval // This stays if reconcile is not called, or panics.
 		err := k.withWorkload(ctx, key, func(ctx context.Context, state *workloadState) (err error) {
 			again, err = k.reconcile(ctx, key, state)
 			return err
@@ -262,19 +267,24 @@ func (k *Controller) enqueueService(r *tidemarkv1.Recommendation) {
 	}
 }
 
-// HeedsNeedsRestart implements agent.Restarter.
+// HeedsNeedsRestart implements agent.Restarter. It marks the Controller as one that replaces pods, where lowering their memory in place is
+// not safe.
 func (*Controller) HeedsNeedsRestart() {}
 
 // AppliesTemporaryCPU implements agent.InPlaceResizer.
 func (*Controller) AppliesTemporaryCPU() bool { return true }
 
-// Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces.
+// Observe remembers the latest recommendation of a service, and reports whether it is for this cluster and these namespaces. If it is not,
+// or if r is nil because the service is gone, Observe forgets the service.
 func (k *Controller) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	if k.selection != nil {
-		k.selection.remember(service, r) // This comes first, or a namespace that begins to match just now would miss it.
+		// The selection keeps the recommendations of all namespaces, for the time when one begins to match the selector. This has to come
+		// before the check below, or a namespace that begins to match in between would miss this recommendation.
+		k.selection.remember(service, r)
 	}
 	key := k.actuator.locate(r)
 	isOurs := k.Covers(key.namespace) && model.MayApply(r, k.options.Cluster, k.actuator.tenantOf(key.namespace))
+	// A hidden kind means that the server does not tell this agent which workload the service is.
 	if !isOurs || model.IsHiddenKind(key.kind) {
 		if old := k.latest(service); old != nil {
 			k.recommendations.Delete(service)
@@ -310,7 +320,7 @@ func (k *Controller) Covers(namespace string) bool {
 // Coverage returns where the agent may change anything at the moment, for the server to name the services that have no agent.
 func (k *Controller) Coverage() *tidemarkv1.Coverage {
 	if k.actuator.Workload != "" && k.actuator.Workload != defaultWorkload {
-		return nil // The server cannot tell to which namespace that maps a service.
+		return nil // A custom pattern maps the names of services to workloads, so the server cannot tell the namespace of a service.
 	}
 	coverage := &tidemarkv1.Coverage{Cluster: k.options.Cluster}
 	if k.selection == nil {
@@ -334,6 +344,7 @@ func (k *Controller) checkCluster(r *tidemarkv1.Recommendation) error {
 	if r.GetWorkload().GetCluster() != "" {
 		return nil
 	}
+	// The recommendation names no cluster. If another service names this cluster for the same workload, this one may be from elsewhere.
 	items, _ := k.recommendations.ByIndex(byWorkload, k.actuator.locate(r).path()) // It fails only for an unknown index.
 	for _, item := range items {
 		if w := item.(*tidemarkv1.Recommendation).GetWorkload(); w.GetCluster() != "" {
@@ -422,16 +433,19 @@ func (k *Controller) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommen
 	return size, limits, err
 }
 
+// apply takes one step for a recommendation. The workload must be locked.
 func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, state *workloadState) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	if err := k.selection.check(k.actuator.locate(r).namespace); err != nil {
 		return nil, nil, err
 	}
 	if len(r.GetGroups()) > 0 {
+		// The recommendation is for copies of the workload. Stop if the server has since held back all changes, or chosen other sizes.
 		if latest := k.latest(r.GetService()); planner.IsHeld(latest) || !model.SameGroupTargets(latest, r) {
 			return nil, nil, wait(planner.BlockedInterval, "a newer recommendation holds its groups, or has other targets for them")
 		}
 		return nil, nil, k.applyGroups(ctx, r)
 	}
+	// reconcile may have ended this change since the last call.
 	if last, ok := k.outcomes.LoadAndDelete(r.GetService()); ok && last.(outcome).of == r {
 		return last.(outcome).size, last.(outcome).limits, last.(outcome).err
 	}
@@ -439,11 +453,12 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 	if err != nil {
 		return nil, nil, err
 	}
-	// Waiting for the lock and the reads may have taken a while, so a newer recommendation may have arrived.
+	// Waiting for the lock and the reads may have taken a while, so a newer recommendation may have arrived. The planner gets both, and
+	// follows r only as far as the newer one has the same target.
 	s.Recommendation, s.Admitted, s.isConfirmed = cmp.Or(k.latest(r.GetService()), r), r, true
 	action, err := state.runStep(ctx, s)
 	if endsChange(&action, err) {
-		k.enqueue(keyOf(s.Workload)) // Only a reconciliation renews the agent's warnings.
+		k.enqueue(keyOf(s.Workload)) // Only reconcile updates the workload's warnings in the agent's status.
 	}
 	return s.toApplyResult(&action, err)
 }
@@ -487,6 +502,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	if err != nil {
 		return 5 * planner.PollInterval, err
 	}
+	// Forget the services of node pools that are gone, or all if the workload is. Also release the capacity that such services counted on.
 	maps.DeleteFunc(state.services, func(id serviceID, _ serviceState) bool {
 		return id.kind == key.kind && !slices.ContainsFunc(services, func(s planner.Service) bool { return s.Workload.Pool.Name == id.pool })
 	})
@@ -495,6 +511,7 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	var failures, problems, warnings error
 	for _, service := range services {
 		s := k.stepFor(service)
+		// If the workload has opted out or its namespace no longer matches, the step only undoes the agent's own changes.
 		s.IsLeaving = service.Workload.OptedOut() || !k.Covers(key.namespace)
 		if s.IsLeaving && state.services[idOf(&service)].hasLeft && s.isTakenOver() {
 			continue
@@ -512,10 +529,13 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 			size, limits, err := s.toApplyResult(&action, err)
 			k.outcomes.Store(s.Admitted.GetService(), outcome{s.Admitted, size, limits, err})
 		}
+		// host is the agent that runs this Controller, if any. Have it call Apply at once, to fetch the outcome of the change, or to start
+		// an urgent scale-up that has waited too long.
 		if host := k.sharer.host.Load(); host != nil && (hasEndedChange || action.IsRescueOverdue) {
 			host.Hurry(service.Recommendation.GetService())
 		}
 		again = min(again, action.Revisit)
+		// If an operator keeps removing the note, the agent warns of that, and keeps a copy of the note in memory for a while.
 		undoneNote := s.describeUndoneNote()
 		if undoneNote != "" {
 			again = min(again, removalTime/2) // No event tells when the copy of the note in memory expires.
@@ -575,7 +595,9 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey, state *w
 			containers = append(containers, slices.Concat(boostedContainers(&part.Pods[i]), pods.ResizedByAgent(&part.Pods[i]))...)
 		}
 		if slices.ContainsFunc(part.Pods, func(pod corev1.Pod) bool { return pod.Spec.NodeName == "" }) {
-			containers = append(containers, state.containersOf(part.Workload)...) // The pending pod's size may be from a note that is gone.
+			// A pod is pending. The webhook may have given it a size that fits no node, from a note that has been removed since. So also
+			// include the containers of earlier steps.
+			containers = append(containers, state.containersOf(part.Workload)...)
 		}
 		slices.Sort(containers)
 		for _, container := range slices.Compact(containers) {
@@ -586,8 +608,9 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey, state *w
 	return services, err
 }
 
-// Size returns the present size of a service. It returns nil if one of Tidemark's sources reports that size to the server. New pods that
-// the agent is about to resize do not count. Where the agent may not watch pods, it asks the API server.
+// Size returns the present size of a service, for the agent to report to the server. It returns nil if that is not needed, because the
+// program that collects the service's usage (its source) reports the workload and its size. It also returns nil for a DaemonSet that is
+// split by node pool. New pods that the agent is about to resize do not count. Where the agent may not watch pods, it asks the API server.
 func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -610,8 +633,8 @@ func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size
 	}
 }
 
-// withWorkload takes a step when no other for the workload is under way. A step is a few requests, and never waits for pods. If it
-// panics, that is an error of this workload alone.
+// withWorkload calls step while it holds the lock of the workload. The lock is held only briefly, because a step is a few requests, and
+// never waits for pods. If step panics, that is an error of this workload alone.
 func (k *Controller) withWorkload(ctx context.Context, key workloadKey, step func(context.Context, *workloadState) error) (err error) {
 	state := k.lock(key)
 	defer k.unlock(key, state)

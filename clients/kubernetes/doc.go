@@ -29,7 +29,7 @@
 //   - read.go fills the planner's snapshot, with constraints.go (quotas, LimitRanges, PodDisruptionBudgets and autoscalers), nodes.go,
 //     volumelimits.go and preemption.go. questions.go asks by dry runs whether a size would be admitted.
 //   - execute.go makes the writes, with notes.go for the note, and evict.go and successor.go for evictions. pause.go stops them while a
-//     person has paused the agent. reports.go tells of problems between two changes.
+//     person has paused the agent. reports.go reports the problems that arise while no change is under way.
 //
 // Watching the cluster:
 //

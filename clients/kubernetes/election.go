@@ -39,7 +39,8 @@ type Lease struct {
 
 func (l *Lease) path() string { return l.Namespace + "/" + l.Name }
 
-// election takes part in the election for a Controller, and shows in its monitor how that goes.
+// election competes for the Lease on behalf of a Controller. It shows in the agent's status (the Monitor) whether this replica is a
+// standby, and why it cannot take part. A standby sends no status to Tidemark's server.
 type election struct {
 	controller *Controller
 	lease      Lease
@@ -48,7 +49,7 @@ type election struct {
 	mu        sync.Mutex
 	hasRead   bool   // the API server has said who holds the Lease
 	holder    string // empty if nobody does
-	isFailing bool
+	isFailing bool   // the last request for the Lease has failed
 }
 
 func newElection(k *Controller, l Lease) *election {
@@ -74,7 +75,7 @@ func (e *election) isActing() bool {
 	return time.Now().Before(until)
 }
 
-// actsSince returns when this replica has last begun to act, or else when it has started. The election may be nil.
+// actsSince returns when this replica last took over the Lease. It returns started if it never has, or if the election is nil.
 func (e *election) actsSince(started time.Time) time.Time {
 	if e == nil {
 		return started
@@ -89,10 +90,11 @@ func (e *election) check() error {
 	if e.isActing() {
 		return nil
 	}
+	// The outcome deferred has the agent try again later, and Delegated keeps it from reporting the error.
 	return &agent.Error{Err: errors.New("this replica of the agent does not hold the Lease"), Outcome: deferred, RetryAfter: planner.PollInterval, Delegated: true}
 }
 
-// otherHolder returns the address of the replica that holds the Lease, or "" unless that is another one. The election may be nil.
+// otherHolder returns the address of the replica that holds the Lease, or "" if this one or none does. The election may be nil.
 func (e *election) otherHolder() string {
 	if e == nil {
 		return ""
@@ -112,12 +114,13 @@ func (e *election) isInformed() bool {
 	return e.hasRead && !e.isFailing
 }
 
-// run competes for the Lease until ctx ends. A replica that loses it becomes a standby, so that its webhook goes on.
+// run competes for the Lease until ctx ends. A replica that loses it does not exit, but keeps serving the webhook as a standby.
 func (e *election) run(ctx context.Context) error {
-	e.elector.Run(klog.NewContext(ctx, klog.Logger{})) // It would log each failed attempt.
+	e.elector.Run(klog.NewContext(ctx, klog.Logger{})) // Discard client-go's log, which has a line for each failed attempt.
 	return ctx.Err()
 }
 
+// observe is called with the result of each request for the Lease.
 func (e *election) observe(outcome lease.Outcome) {
 	if outcome.Err != nil {
 		e.recordFailure(outcome.Err)
@@ -126,7 +129,7 @@ func (e *election) observe(outcome lease.Outcome) {
 	e.recordHolder(outcome.Holder)
 	if outcome.TookOver {
 		e.controller.actuator.Logger.Info("this replica acts", "lease", e.lease.path())
-		e.controller.enqueueAll()
+		e.controller.enqueueAll() // As a standby, it has dropped all events.
 	}
 }
 

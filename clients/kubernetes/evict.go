@@ -21,6 +21,10 @@ import (
 
 // This file evicts a pod once the planner has decided that it has to be replaced, for example by a larger one on another node. Dry runs
 // come first, so that no pod is removed whose replacement (its successor) would be refused.
+//
+// The planner is the package that decides what to do. A step is one such decision for one container of a workload and its execution, and
+// holds the workload's lock. The agent's admission webhook gives the successor its size, because the template still has the old one. Errors
+// from wait say that a later attempt may succeed, and errors from refuse that somebody has to change something first.
 
 // maxEvictionAttempts is how often one step tries to evict a pod that keeps changing.
 const maxEvictionAttempts = 3
@@ -47,7 +51,8 @@ func (s *step) probeEviction(ctx context.Context, probe planner.ProbeEviction) e
 	return err
 }
 
-// probeRemoval makes the dry run of the eviction itself, and checks that the API server calls the agent's webhook for it.
+// probeRemoval makes the dry run of the eviction itself. The agent's webhook is also registered for evictions, so this dry run shows
+// whether the API server can reach it. If it cannot, it would not call the webhook for the successor either.
 func (s *step) probeRemoval(ctx context.Context, probe planner.ProbeEviction) error {
 	options := &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}, Preconditions: &metav1.Preconditions{UID: &probe.Pod.UID}}
 	isCalled, err := s.controller.admission.isCalledFor(func(annotations map[string]string) error {
@@ -69,14 +74,15 @@ type evictionRefusal struct {
 	backoff time.Duration
 }
 
-// lastRefusal returns the zero value if there has been none lately.
+// lastRefusal returns the last refusal to replace a pod, or the zero value if there has been none lately.
 func (s *step) lastRefusal(pod *corev1.Pod) evictionRefusal {
 	stored, _ := s.controller.refusedEvictions.Get(s.refusalKey(pod))
 	last, _ := stored.(evictionRefusal)
 	return last
 }
 
-// recordRefusal starts or doubles the backoff of a pod, unless the error is nil or says nothing about the next attempt.
+// recordRefusal starts or doubles the backoff of a pod if the API server has rejected the request. A timeout, or a conflict because the pod
+// has changed, says nothing about the next attempt, and is ignored.
 func (s *step) recordRefusal(pod *corev1.Pod, err error) {
 	if !isRejection(err) || errors.Is(err, errPodChanged) {
 		return
@@ -137,7 +143,7 @@ func (s *step) chooseEvictionAgain(ctx context.Context) (*corev1.Pod, error) {
 	}
 	snapshot := s.Snapshot
 	snapshot.Pods = latest
-	snapshot.Cgroups = s.controller.staleCgroups(latest)
+	snapshot.Cgroups = s.controller.staleCgroups(latest) // the pods whose new memory limit may not be in force
 	action := planner.Next(&snapshot, time.Now())
 	if action.NeedsAllPods || len(action.NeedsVolumes) > 0 || len(action.Questions) > 0 {
 		return nil, nil // The decision now depends on something that the step has not read.
@@ -154,9 +160,11 @@ func (s *step) hasNewInstructions() bool {
 
 func (s *step) requestEviction(ctx context.Context, pod *corev1.Pod, annotations map[string]string, options *metav1.DeleteOptions) error {
 	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: pod.Name, Namespace: pod.Namespace, Annotations: annotations}, DeleteOptions: options}
-	// Webhooks are told of a dry run only if the URL has it. Some restart the pod for what they take for a real eviction.
+	// Webhooks are told of a dry run only if the URL has it, and not only the body. Some operators' webhooks restart the pod when they see
+	// what they take for a real eviction.
 	inURL := &metav1.CreateOptions{DryRun: options.DryRun}
-	// Do not retry. The typed client would wait for a PodDisruptionBudget while the workload is locked.
+	// The typed client would retry while a PodDisruptionBudget forbids the eviction, and the workload would stay locked meanwhile. So use
+	// the REST client, without retries.
 	err := s.actuator.Client.CoreV1().RESTClient().Post().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).SubResource("eviction").
 		VersionedParams(inURL, metav1.ParameterCodec).MaxRetries(0).Body(eviction).Do(ctx).Error()
 	if apierrors.IsConflict(err) {

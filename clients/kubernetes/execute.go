@@ -24,12 +24,16 @@ import (
 
 // This file makes the writes that the planner has decided on, such as resizing a pod or patching a template. It then reports them in the
 // log, in an Event and in the metrics.
+//
+// The planner is the package that decides what to do, and an "action" is one of its decisions. A step makes one such decision for one
+// container of a workload, and executes it. Errors from wait say that a later attempt may succeed, and errors from refuse that somebody has
+// to change something first.
 
 const (
 	fieldManager = kube.AgentFieldManager
-	// noteManager is the field manager for the agent's annotations on workloads (notes) and pods. It differs from fieldManager, because
-	// some changes of templates and replicas were stored without a time. The time of fieldManager's entry dates those, and a note must not
-	// move it.
+	// noteManager is the field manager for the agent's annotations on pods, and for its notes: the annotations in which a workload has its
+	// applied size. It differs from fieldManager, because some workloads have changes of templates and replicas that were stored without a
+	// time. The agent dates those by the time of fieldManager's entry in managedFields, so writing a note must not update that entry.
 	noteManager = "tidemark-agent-notes"
 	// eventTimeout is short, because the workload stays locked meanwhile, and its next change may be urgent.
 	eventTimeout = 2 * time.Second
@@ -47,20 +51,23 @@ type object = map[string]any
 // execute makes the writes of an action in order, and then reports the action. It returns how many writes have succeeded.
 func (s *step) execute(ctx context.Context, action planner.Decision) (int, error) {
 	for i, write := range action.Writes {
+		// Stop if a person has paused the agent, unless the writes so far have changed something and the action has to be completed.
 		if err := s.checkMayContinue(action.Writes[:i]); err != nil {
 			return i, err
 		}
 		if err := s.write(ctx, write); err != nil {
 			return i, err
 		}
+		// A nudge adds a few KiB to a memory limit, so that a kubelet that has missed an earlier resize updates the pod's cgroup.
 		if resize, ok := write.(planner.ResizePod); ok && action.Event == planner.Nudged {
 			s.controller.cgroups.CountNudge(resize.Pod, time.Now())
 		}
 	}
-	if action.Notice != "" && !s.actuator.DryRun {
+	if action.Notice != "" && !s.actuator.DryRun { // A notice is an Event about something that the agent cannot change.
 		s.actuator.createEvent(ctx, s.Workload, planner.NodeFull, "container "+s.Container+": "+action.Notice)
 	}
 	if len(action.Writes) > 0 {
+		// Admitted is the recommendation that is being applied, if there is one. Recommendation is the latest.
 		s.actuator.record(ctx, s.Workload, action.EventFor(cmp.Or(s.Admitted, s.Recommendation)), action.Describe(s.Container, s.Recommendation))
 		s.countAction(&action)
 	}
@@ -75,6 +82,7 @@ func (s *step) countAction(action *planner.Decision) {
 	if label := countedActions[action.Event]; label != "" {
 		s.controller.actions.WithLabelValues(label).Inc()
 	}
+	// host is the agent that runs the Controller and talks to the server. It is nil if the Controller runs without one.
 	if host := s.controller.sharer.host.Load(); host != nil && action.MovedPod != "" {
 		host.ReportMove(s.Recommendation, action.MovedPod, action.Reason)
 	}
@@ -87,7 +95,7 @@ func (a *Actuator) record(ctx context.Context, w *pods.Workload, reason planner.
 		return
 	}
 	a.Logger.InfoContext(ctx, "changed a workload", "workload", w.String(), "change", message)
-	if reason != planner.Recorded {
+	if reason != planner.Recorded { // Recorded stands for routine writes, which are only logged.
 		a.createEvent(ctx, w, reason, message)
 	}
 }
@@ -121,7 +129,7 @@ func isRejection(err error) bool {
 		return false // The write follows after the pause, so the planner must not look for another way.
 	}
 	if _, isExplained := errors.AsType[*agent.Error](err); isExplained {
-		return true
+		return true // It is from wait or refuse.
 	}
 	answer, ok := errors.AsType[*apierrors.StatusError](err)
 	return ok && answer.Status().Code < http.StatusInternalServerError
@@ -165,11 +173,12 @@ func (s *step) options(manager string) metav1.PatchOptions {
 }
 
 func (s *step) resizePod(ctx context.Context, write planner.ResizePod) error {
-	s.recordSizes(ctx, write)
+	s.recordSizes(ctx, write) // Remember the pod's earlier sizes, which limit later resizes if a dry run gives no answer.
 	pod := write.Pod
 	list, _ := pods.ContainerPath(&pod.Spec, write.Container)
 	metadata := object{"uid": pod.UID}
-	// The cached pod may lack a later resize, which this patch would undo.
+	// If the step has read the pod from an informer, it may have missed a later resize, which this patch would undo. With the
+	// resourceVersion, the patch fails instead.
 	if s.isFromCaches {
 		metadata["resourceVersion"] = pod.ResourceVersion
 	}
@@ -216,6 +225,8 @@ func (s *step) annotatePod(ctx context.Context, write planner.AnnotatePod) error
 
 func (s *step) setTemplate(ctx context.Context, write planner.SetTemplate) error {
 	w, options := s.Workload, s.options(fieldManager)
+	// Server-side apply fails if another manager, such as Helm, owns the resources. Take them over only if the agent is configured to, or
+	// if the workload's owner has allowed it with an annotation.
 	options.Force = new(s.actuator.ForceConflicts || w.TemplateResources(s.Container).IsHandedOver())
 	metadata := object{"name": w.Name, "namespace": w.Namespace, "uid": w.UID}
 	if write.Annotations != nil {
@@ -250,6 +261,8 @@ func (s *step) patchWorkload(ctx context.Context, patchType types.PatchType, pat
 	return s.controller.recordPatch(s.Workload, answer)
 }
 
+// patchField changes a size in an operator's custom resource, and stores the agent's record of that change. The record is an annotation in
+// the same patch. Some operators restart their pods when the resource is annotated, so for those it is kept in memory instead.
 func (s *step) patchField(ctx context.Context, write planner.PatchField) error {
 	operators, resource, patch := s.actuator.Operators, s.Workload.Resource(), write.Patch
 	if resource.Kind.Annotate {

@@ -29,6 +29,10 @@ import (
 // A policy can give a service groups: copies of its workload that have another size, such as a Deployment with fewer but larger pods. The
 // original workload is called the base. A recommendation lists the groups and their targets, and this file creates, scales and deletes the
 // copies to match.
+//
+// A service is one container of a workload, and a policy is the configuration by which Tidemark's server sizes it. Nothing here blocks
+// until pods are ready. A function makes one write or check, and returns an error from wait, which has the agent call again after a delay.
+// An error from refuse says that somebody has to change something first.
 
 const (
 	// copyAnnotation on a copy holds a hash of the spec that the agent last gave it. The spec itself cannot be compared, because others may
@@ -60,7 +64,7 @@ type groupChange struct {
 
 	service planner.Service
 	base    *unstructured.Unstructured // owns the copies
-	objects dynamic.ResourceInterface
+	objects dynamic.ResourceInterface  // the client for the kind of the base and its copies
 }
 
 // applyGroups takes the next step for each group that has to change. It succeeds when all have their target.
@@ -97,7 +101,7 @@ func (k *Controller) inspectGroups(ctx context.Context, r *tidemarkv1.Recommenda
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", w, explainForbidden(err))
 	}
-	c.objects = pausableGroups{c.objects, k}
+	c.objects = pausableGroups{c.objects, k} // This refuses all writes while a person has paused the agent.
 	return c, nil
 }
 
@@ -124,6 +128,8 @@ func (c *groupChange) describeGroupError(g *tidemarkv1.Group, err error) error {
 	return fmt.Errorf("%s %s/%s: %w", c.base.GetKind(), c.base.GetNamespace(), c.nameOf(g), explainForbidden(err))
 }
 
+// errForeign says that another object has the name of a group's copy. That name is made of the base's name and the name of the group's
+// template in the policy.
 var errForeign = errors.New("it exists, and is not a group of this service: rename it or the template")
 
 // findCopy returns the object of a group, or nil if there is none.
@@ -142,7 +148,8 @@ func (c *groupChange) findCopy(ctx context.Context, g *tidemarkv1.Group) (*unstr
 	return object, checkOwnership(object)
 }
 
-// checkOwnership returns an error if an object is not the agent's to change.
+// checkOwnership returns an error if an object is not the agent's to change, for example because an annotation opts it out. It wraps the
+// object in a Workload only to use the check for workloads.
 func checkOwnership(object metav1.Object) error {
 	w := pods.Workload{ObjectMeta: metav1.ObjectMeta{Annotations: object.GetAnnotations(), DeletionTimestamp: object.GetDeletionTimestamp()}}
 	if err := w.CheckOwnership(); err != nil {
@@ -169,6 +176,8 @@ func intAt(object *unstructured.Unstructured, path ...string) int64 {
 	return value
 }
 
+// applyGroup takes the next step towards the target of a group: it creates, scales, updates or removes the copy. It returns nil once the
+// copy has its target and is ready.
 func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error {
 	object, err := c.findCopy(ctx, g)
 	wanted := g.GetTarget().GetReplicas()
@@ -178,6 +187,7 @@ func (c *groupChange) applyGroup(ctx context.Context, g *tidemarkv1.Group) error
 	case object == nil:
 		return c.create(ctx, g)
 	case c.replicasOf(object) > max(wanted, g.GetCurrent().GetReplicas()):
+		// The copy has grown since the server computed the target, so the target may be too small for the present load.
 		return wait(planner.BlockedInterval, "it has %d replicas, but was evaluated with %d: none is removed until it has been evaluated again",
 			c.replicasOf(object), g.GetCurrent().GetReplicas())
 	case wanted == 0:
@@ -296,9 +306,10 @@ func (k *Controller) maintainGroups(ctx context.Context) error {
 		if r := k.latest(service); len(r.GetGroups()) > 0 {
 			err := k.withWorkload(ctx, k.actuator.locate(r), func(ctx context.Context, _ *workloadState) error { return k.maintainGroupsOf(ctx, r) })
 			again := groupsInterval
-			if next, ok := errors.AsType[*agent.Error](err); ok && next.Outcome == deferred {
+			if next, ok := errors.AsType[*agent.Error](err); ok && next.Outcome == deferred { // It is from wait, and no failure.
 				err, again = nil, next.RetryAfter
 			}
+			// Warn only if a group has ever had replicas. Otherwise there is no copy that could be out of date.
 			if err != nil && slices.ContainsFunc(r.GetGroups(), func(g *tidemarkv1.Group) bool { return g.GetChangeTime() != nil }) {
 				warning = fmt.Errorf("the groups of %s are not kept up to date: %w", service, err)
 			}
@@ -313,6 +324,8 @@ func (k *Controller) maintainGroupsOf(ctx context.Context, r *tidemarkv1.Recomme
 	if _, pause := k.status(); k.latest(r.GetService()) != r || pause != agent.NotPaused {
 		return wait(planner.PollInterval, "it has a newer recommendation, or the agent is paused")
 	}
+	// Leave the copies alone if the recommendation may be for another cluster, if the server holds back all changes of the service, or if
+	// the policy has turned sizing off or only observes.
 	if err := k.checkCluster(r); err != nil || planner.IsHeld(r) || planner.HasReason(r, reason.Off, reason.ObserveOnly) || k.actuator.DryRun {
 		return err
 	}
@@ -332,8 +345,8 @@ func (k *Controller) maintainGroupsOf(ctx context.Context, r *tidemarkv1.Recomme
 // maintainGroup updates a copy after its base has changed. It also finishes a removal, because the server counts a group without replicas
 // as gone while its object still exists.
 //
-// A copy may have replicas although the recommendation wants none and knows of none. It is then removed only if the recommendation is based
-// on usage data.
+// A copy may have replicas although the recommendation wants none and knows of none. It is then removed only if the recommendation has the
+// state OK, which means that it is based on usage data. Without data, the server cannot know whether those replicas are needed.
 func (c *groupChange) maintainGroup(ctx context.Context, g *tidemarkv1.Group) error {
 	object, err := c.findCopy(ctx, g)
 	switch {

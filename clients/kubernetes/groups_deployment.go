@@ -18,9 +18,12 @@ import (
 
 // deploymentCopier makes the groups of a Deployment. A group is a copy of that Deployment, the base, with another size. Its pods have the
 // labels of the base's pods, so the base's Services send requests to them too.
+//
+// It implements copier, through which groupChange creates and scales the copies. Errors from wait have the agent call again after a delay,
+// and errors from refuse say that somebody has to change something first.
 type deploymentCopier struct {
 	base      appsv1.Deployment
-	container string
+	container string // the container that gets the group's size
 }
 
 // findDeployment reads the Deployment that is the base, and sets the copier for it.
@@ -37,6 +40,8 @@ func (c *groupChange) findDeployment(ctx context.Context) (err error) {
 	return runtime.DefaultUnstructuredConverter.FromUnstructured(c.base.Object, &copier.base)
 }
 
+// spec returns the base's spec with the group's size and without replicas, which the caller sets. The selector and the pods get a label
+// with the group's name, so that the copy selects only its own pods.
 func (d *deploymentCopier) spec(g *tidemarkv1.Group, _ *unstructured.Unstructured) (map[string]any, error) {
 	spec, own := d.base.Spec.DeepCopy(), map[string]string{labelname.Group: g.GetName()}
 	spec.Replicas = nil
@@ -54,12 +59,14 @@ func (d *deploymentCopier) labels() map[string]string { return d.base.Labels }
 
 func (*deploymentCopier) replicasField() []string { return []string{"spec", "replicas"} }
 
+// firstReplicas returns wanted, because a Deployment can be created with all its replicas.
 func (*deploymentCopier) firstReplicas(_ context.Context, _ string, wanted int32) (int32, error) {
 	return wanted, nil
 }
 
 func (*deploymentCopier) prepareToGrow(*unstructured.Unstructured) error { return nil }
 
+// checkReady returns an error unless a copy has exactly that many pods, all ready and up to date.
 func (*deploymentCopier) checkReady(_ context.Context, object *unstructured.Unstructured, replicas int32) error {
 	var d appsv1.Deployment
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, &d); err != nil {

@@ -33,15 +33,21 @@ const (
 
 // tidbCopier makes the groups of a TidbCluster's TiKV or TiDB. A group is a set of further replicas with another size. For each, the agent
 // creates a TidbCluster that has only that one component, and joins the original cluster, the base.
+//
+// In a TiDB database, TiDB is the SQL layer, TiKV stores the data, and PD coordinates the cluster. Each TiKV pod is a "store", and a store
+// that has been removed from the cluster is a "tombstone".
+//
+// tidbCopier implements copier, through which groupChange creates and scales the copies. Errors from wait have the agent call again after a
+// delay, and errors from refuse say that somebody has to change something first.
 type tidbCopier struct {
 	base      *unstructured.Unstructured
-	component string
+	component string // tikv or tidb
 	client    kubernetes.Interface
 }
 
 // findTidbCluster reads the TidbCluster that is the base, and sets the copier for it.
 func (c *groupChange) findTidbCluster(ctx context.Context, owner *metav1.OwnerReference) (err error) {
-	component := strings.TrimPrefix(c.service.Workload.Name, owner.Name+"-")
+	component := strings.TrimPrefix(c.service.Workload.Name, owner.Name+"-") // The operator names a StatefulSet <cluster>-<component>.
 	if component != tikv && component != tidb {
 		return refuse("of a TidbCluster, only TiKV and TiDB can have groups: remove them from its policy")
 	}
@@ -56,6 +62,8 @@ func (c *groupChange) findTidbCluster(ctx context.Context, owner *metav1.OwnerRe
 	return checkOwnership(c.base)
 }
 
+// spec returns the spec of a group's TidbCluster: that of the base, with only the one component, and with the group's size. existing is the
+// present copy, or nil.
 func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructured) (map[string]any, error) {
 	spec, _, err := unstructured.NestedMap(t.base.Object, "spec")
 	component, ok := spec[t.component].(map[string]any)
@@ -96,6 +104,7 @@ func (t *tidbCopier) spec(g *tidemarkv1.Group, existing *unstructured.Unstructur
 
 // setResources sets the requests and limits, which are fields of the component itself.
 func (t *tidbCopier) setResources(component map[string]any, g *tidemarkv1.Group) error {
+	// Check the quantities first, because parsing one with an absurd exponent can take minutes.
 	if err := kube.CheckQuantities(component, &kube.CheckedResources{}); err != nil {
 		return refuse("the resources of its base cannot be read: %w", err)
 	}
@@ -133,6 +142,7 @@ func (t *tidbCopier) keepVolumes(component map[string]any, existing *unstructure
 	return nil
 }
 
+// labels returns the labels for a copy. With the base's instanceLabel, the copy would select the base's pods and volumes.
 func (t *tidbCopier) labels() map[string]string {
 	labels := t.base.GetLabels()
 	delete(labels, instanceLabel)
@@ -141,8 +151,9 @@ func (t *tidbCopier) labels() map[string]string {
 
 func (t *tidbCopier) replicasField() []string { return []string{"spec", t.component, "replicas"} }
 
-// firstReplicas returns 0 if an earlier group of this name has left volumes. Their stores are tombstones, with which TiKV does
-// not start. The operator replaces such a volume when it scales out, but not when it creates a StatefulSet.
+// firstReplicas returns with how many replicas a copy may be created. That is 0 if an earlier group of this name has left volumes. Their
+// stores are tombstones, with which TiKV does not start. The operator replaces such a volume when it scales out, but not when it creates a
+// StatefulSet. So the copy is created empty, and scaled out afterwards.
 func (t *tidbCopier) firstReplicas(ctx context.Context, name string, wanted int32) (int32, error) {
 	if set := name + "-" + t.component; len(set) > maxStatefulSetName {
 		return 0, refuse("the name of its StatefulSet would have %d characters, and may have %d: shorten the template's name", len(set), maxStatefulSetName)
@@ -170,7 +181,8 @@ func (t *tidbCopier) prepareToGrow(object *unstructured.Unstructured) error {
 	return nil
 }
 
-// checkReady reads the copy's StatefulSet too, because the status of a TidbCluster does not say which spec it is about.
+// checkReady returns an error unless a copy has exactly that many replicas, all ready. It reads the copy's StatefulSet, because the status
+// of a TidbCluster does not say which spec it is about.
 func (t *tidbCopier) checkReady(ctx context.Context, object *unstructured.Unstructured, replicas int32) error {
 	set, err := t.client.AppsV1().StatefulSets(object.GetNamespace()).Get(ctx, object.GetName()+"-"+t.component, metav1.GetOptions{})
 	switch {
@@ -182,6 +194,7 @@ func (t *tidbCopier) checkReady(ctx context.Context, object *unstructured.Unstru
 	case *set.Spec.Replicas != replicas || set.Status.Replicas != replicas || set.Status.ReadyReplicas != replicas || set.Status.ObservedGeneration < set.Generation:
 		return wait(planner.PollInterval, "it has %d pods, of which %d are ready, and should have %d", set.Status.Replicas, set.Status.ReadyReplicas, replicas)
 	}
+	// A copy without replicas is deleted next. For TiKV, that is safe only once no store is left that may still have data.
 	if t.component != tikv || replicas > 0 {
 		return nil
 	}

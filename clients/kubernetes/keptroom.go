@@ -13,6 +13,10 @@ import (
 // When the agent evicts a pod, it has checked that there is room (free capacity on a node and under the quotas) for the pod that replaces
 // it. Until that pod has a node, no other service may use this room for a raise or an eviction of its own. This file tells each step which
 // room is kept in this way. A step is one decision for a service and its execution.
+//
+// A service is one container of a workload, and an "action" is the decision of a step. Each action has "commitments": the room that its
+// service counts on. The Controller's roomSharer collects those of all services. Steps run concurrently, so it also counts the evictions,
+// by which a step can tell that what it has read is out of date.
 
 // readKeptRoom adds the room that is kept for the evicted pods of all other services to the constraints.
 func (s *step) readKeptRoom() {
@@ -49,6 +53,8 @@ func (s *roomSharer) keptForOthers(asking *step) (kept []room.KeptRoom, eviction
 	own := keyOf(asking.Workload)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Commitments are kept only in memory, and are lost in a restart. Until a workload with a terminating or unscheduled pod has published
+	// new ones, derive its room from the agent's annotations on it.
 	for _, w := range asking.workloadsInTransit {
 		if key := keyOf(w); key != own && s.commitments[key] == nil {
 			kept = append(kept, planner.KeptRoom(w, asking.Agent, time.Now())...)
@@ -77,7 +83,7 @@ func (s *step) readWorkloadsInTransit(ctx context.Context) {
 		if !k.Covers(key.namespace) || !k.actuator.supports(key.kind) {
 			continue
 		}
-		if w, err := from.getWorkload(ctx, key); err == nil && !w.OptedOut() { // Its own step reports an error.
+		if w, err := from.getWorkload(ctx, key); err == nil && !w.OptedOut() { // An error is left to that workload's own step to report.
 			s.workloadsInTransit = append(s.workloadsInTransit, w)
 		}
 	}
@@ -85,7 +91,7 @@ func (s *step) readWorkloadsInTransit(ctx context.Context) {
 
 // findWorkloadsInTransit returns the workloads that have a terminating or an unscheduled pod, each with the caches that hold it.
 func (k *Controller) findWorkloadsInTransit() map[workloadKey]*caches {
-	all := map[*caches]bool{}
+	all := map[*caches]bool{} // Namespaces may share their caches, or have none yet.
 	for _, n := range k.followedNamespaces() {
 		all[n.caches.Load()] = true
 	}
@@ -100,6 +106,8 @@ func (k *Controller) findWorkloadsInTransit() map[workloadKey]*caches {
 	return found
 }
 
+// indexInTransit is the index function for the pods that are terminating or have no node. The index inTransit lists them all under one key,
+// which is its own name.
 func indexInTransit(object any) ([]string, error) {
 	if pod, ok := object.(*corev1.Pod); ok && (pod.Spec.NodeName == "" || pod.DeletionTimestamp != nil) {
 		return []string{inTransit}, nil

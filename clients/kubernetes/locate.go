@@ -21,6 +21,10 @@ import (
 // This file finds the workload and the container that a recommendation is for. A recommendation names a service as "tenant/name". If one of
 // Tidemark's sources has seen that service in Kubernetes, the recommendation also names its workload. Otherwise the workload is derived
 // from the service's name, by the pattern in Actuator.Workload.
+//
+// A service is one container of a workload, and a source is a program that reports usage to Tidemark's server. The default pattern maps the
+// service shop/cart to the workload cart in the namespace shop. Errors from refuse say that somebody has to change something before the
+// recommendation can be applied.
 
 const (
 	defaultWorkload = "{tenant}/{name}"
@@ -43,6 +47,8 @@ func (a *Actuator) kindsOf(r *tidemarkv1.Recommendation) []string {
 		return []string{pods.StatefulSet, pods.Deployment}
 	}
 	kinds := []string{w.GetKind()}
+	// A source may report a kind without its API group. An operator's kind of the same name, such as another StatefulSet, may then be
+	// meant.
 	for _, described := range a.Operators.enabled() {
 		if kind := described.WorkloadType().QualifiedKind(); kind != w.GetKind() && model.MayHaveKind(w, kind) {
 			kinds = append(kinds, kind)
@@ -53,6 +59,8 @@ func (a *Actuator) kindsOf(r *tidemarkv1.Recommendation) []string {
 
 // locateByName returns the workload that the name of a service maps to, and whether the recommendation names the same.
 func (a *Actuator) locateByName(r *tidemarkv1.Recommendation) (key workloadKey, agrees bool) {
+	// Remove the suffixes for a node pool and a sidecar, as in shop/logs@batch and shop/cart:proxy. They are no part of the workload's
+	// name.
 	service, _ := model.MainService(model.WholeService(r.GetService(), r.GetLabels()), r.GetWorkload())
 	tenant, rest, _ := strings.Cut(service, "/")
 	path := strings.NewReplacer("{tenant}", tenant, "{name}", rest).Replace(cmp.Or(a.Workload, defaultWorkload))
@@ -60,10 +68,12 @@ func (a *Actuator) locateByName(r *tidemarkv1.Recommendation) (key workloadKey, 
 	return key, key.namespace == r.GetWorkload().GetNamespace() && key.name == r.GetWorkload().GetName()
 }
 
-// reportedWorkload returns the workload of a recommendation, or nil if it has none or Actuator.Workload overrides it.
+// reportedWorkload returns the workload that a recommendation names. It returns nil if it names none, or if the user has set a pattern in
+// Actuator.Workload that maps the service to another workload.
 func (a *Actuator) reportedWorkload(r *tidemarkv1.Recommendation) *tidemarkv1.Workload {
 	_, agrees := a.locateByName(r)
-	if r.GetWorkload().GetName() == "" || cmp.Or(a.Workload, defaultWorkload) != defaultWorkload && !agrees {
+	hasOwnPattern := cmp.Or(a.Workload, defaultWorkload) != defaultWorkload
+	if r.GetWorkload().GetName() == "" || (hasOwnPattern && !agrees) {
 		return nil
 	}
 	return r.GetWorkload()
@@ -78,7 +88,8 @@ func (a *Actuator) locate(r *tidemarkv1.Recommendation) workloadKey {
 	return key
 }
 
-// tenantOf returns the tenant whose services Actuator.Workload maps to a namespace, or else the name of the namespace.
+// tenantOf returns the tenant whose services Actuator.Workload maps to a namespace. With the pattern "team-{tenant}/{name}", that is shop
+// for the namespace team-shop. If the pattern's namespace has no tenant, it returns the name of the namespace.
 func (a *Actuator) tenantOf(namespace string) string {
 	pattern, _, _ := strings.Cut(a.Workload, "/")
 	prefix, suffix, ok := strings.Cut(pattern, "{tenant}")
@@ -118,7 +129,8 @@ func (a *Actuator) supports(kind string) bool {
 	return ok || a.Operators.hasWorkloadKind(kind)
 }
 
-// findWorkload returns the workload of a recommendation, of whichever kind it may have.
+// findWorkload returns the workload of a recommendation, of whichever kind it may have. If workloads of two kinds have its name, one of
+// them has to be opted out by an annotation.
 func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.Recommendation) (*pods.Workload, error) {
 	var found []*pods.Workload
 	key, kinds := a.locate(r), a.kindsOf(r)
@@ -133,6 +145,7 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.
 	switch {
 	case len(found) == 0 && !a.supports(kinds[0]):
 		return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), key.kind, planner.HowToEnable(key.kind))
+	// The source knows no UID, and so no API group, and could not report the labels. The kind may be an operator's with a built-in name.
 	case len(found) == 0 && r.GetLabels()[model.LabelsMissing] != "" && r.GetWorkload().GetUid() == "":
 		return nil, refuse("there is no %s %s; if it is of another API group, %s", strings.Join(kinds, " or "), key.path(), planner.HowToEnable(""))
 	case len(found) == 0:
@@ -151,7 +164,8 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.
 func (a *Actuator) containerFor(w *pods.Workload, r *tidemarkv1.Recommendation) (string, error) {
 	reported, containers := a.reportedWorkload(r), w.Template.Spec.Containers
 	service, isSidecar := model.MainService(model.WholeService(r.GetService(), r.GetLabels()), r.GetWorkload())
-	owner, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[pods.ContainerAnnotation], a.Container)
+	annotatedService, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[pods.ContainerAnnotation], a.Container)
+	// A team may have put settings for Tidemark on a custom resource. If no source has reported them, the recommendation may violate them.
 	unread := checkUnreadSettings(w, r)
 	switch uid := reported.GetUid(); {
 	case uid != "" && uid != string(w.UID):
@@ -160,8 +174,8 @@ func (a *Actuator) containerFor(w *pods.Workload, r *tidemarkv1.Recommendation) 
 		return "", w.CheckOwnership()
 	case unread != nil:
 		return "", unread
-	case owner != "" && owner != service:
-		return "", fmt.Errorf("its annotation %s says that it is the service %s, not %s", serviceAnnotation, owner, service)
+	case annotatedService != "" && annotatedService != service:
+		return "", fmt.Errorf("its annotation %s says that it is the service %s, not %s", serviceAnnotation, annotatedService, service)
 	case isSidecar || reported.GetContainer() != "":
 		return r.GetWorkload().GetContainer(), nil
 	case len(containers) == 1:

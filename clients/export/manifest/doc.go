@@ -1,9 +1,12 @@
 // Package manifest turns recommendations into what belongs in Git: Kustomize patches, resources for Helm values, or edits of the files
 // that are there.
 //
-// The package uses these words. An "amount" is one request or limit of CPU or memory. A "block" is a YAML map with requests and limits,
-// such as the field resources of a container. A "rendering" is the set of objects that the repository deploys, as the package gitops
-// computes it. A "root" is one deployment of a directory or a file, and a "deployer" is the object of Flux or Argo CD that deploys a root.
+// A "service" is one container of one workload, with all its replicas, and a recommendation says which size it should have.
+//
+// The package also uses these words. An "amount" is one request or limit of CPU or memory. A "block" is a YAML map with requests and
+// limits, such as the field resources of a container. A "rendering" is the set of objects that the repository deploys, as the package
+// gitops computes it. A "root" is one deployment of a directory or a file, and a "deployer" is the object of Flux or Argo CD that deploys
+// a root.
 //
 // An edit is kept only if it gives one container of one workload the intended amounts, and changes nothing else that the repository
 // deploys. [Placer.Place] finds such edits in these steps:
@@ -19,8 +22,8 @@
 //	doubt.go        drops the edits that the deployer may not apply, or whose rendering the cluster does not confirm
 //	proof.go        renders with the edits, and drops those that change too little or too much; sideeffects.go finds out which do
 //
-// A marker (markers.go, markedamounts.go) is a comment by which the owner says where a size belongs. It takes the place of the match and
-// the proof. The text for the pull request is in text.go, summary.go and leftout.go.
+// A marker (markers.go, markedamounts.go) is a comment by which the owner says where a size belongs. A marked block is edited without
+// the search of match.go and the check of proof.go. The text for the pull request is in text.go, summary.go and leftout.go.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package manifest

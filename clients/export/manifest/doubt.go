@@ -15,14 +15,20 @@ import (
 // Flux or Argo CD, really does. This file checks whether the model can be trusted for an edit: the object has to count as deployed, no
 // field of the deployer may hold the edit back, and the rendered requests and limits have to agree with the cluster. An edit that fails
 // here is "unproven": it is printed, and not written.
+//
+// An Entry is the size to export for one service, which is one container of a workload. A match is the rendered object that was found for
+// it, with the path of its "block", the map with its requests and limits (its "amounts"). An editSet is one way to edit the files so that
+// the block gets that size. An obstacle tells the user why a size is not written.
 
+// unproven returns the obstacle for an edit that fails here. It is final, because edits for other services cannot remove the doubt.
 func unproven(why, remedy string) *obstacle {
 	return &obstacle{cause: "the edit is unproven, and is not written", why: why, remedy: remedy, isFinal: true}
 }
 
 const orMarkIt = "make the edit by hand; or, to have it written, " + markIt
 
-// withoutDoubtful returns the edit sets that pass the checks of this file. If none does, it returns why the best one fails.
+// withoutDoubtful returns the edit sets that pass the checks of this file. The sets come with the best first. If none passes, it returns
+// why the best one fails.
 func (m *matcher) withoutDoubtful(e Entry, c match, sets []editSet) (kept []editSet, first *obstacle) {
 	for _, set := range sets {
 		var files []string
@@ -53,6 +59,8 @@ func (m *matcher) deploymentDoubt(u *update, objects []*gitops.Object, files []s
 	}
 	w := u.entry.GetWorkload()
 	for _, o := range objects {
+		// The object's root is the deployment of a directory or a file that has produced it. That root is reached if it follows from a path
+		// that the user has named with --root, or, without that flag, if Flux or Argo CD deploys it or they deploy nothing here.
 		if !o.Root.IsReached && len(m.repository.Roots) > 0 {
 			return unproven("the named roots do not lead to "+o.Root.Start(), "if the cluster is deployed from there too, add it as a root")
 		}
@@ -69,26 +77,28 @@ func (m *matcher) deploymentDoubt(u *update, objects []*gitops.Object, files []s
 	return nil
 }
 
-// isConfirmed reports whether the cluster confirms a match: its block has the requests and limits that the workload's template has, or had.
+// isConfirmed reports whether the cluster confirms a match: its block has the requests and limits that the workload's template has now, or
+// had earlier. Earlier amounts count because Tidemark's agent resizes pods without changing the repository.
 func (m *matcher) isConfirmed(e Entry, c match) bool {
 	o := c.object
 	if o.Release != nil {
-		// The chart is not in the repository, so equal amounts are the only evidence that the container gets this block of values. A past
-		// size counts only if Tidemark has changed the service, because the template keeps its amounts while an agent resizes the pods.
+		// The match is a Helm release whose chart is not in the repository, so equal amounts are the only evidence that the container gets
+		// this block of values. An earlier size counts only if Tidemark has changed the service, which would explain why the pods differ
+		// from the values now.
 		isResizedByUs := e.GetLastChange().GetCode() != ""
 		return m.hasPresentAmounts(e, o, c.block) || (isResizedByUs && m.hadAmounts(e, o, c.block))
 	}
 	written, _ := resourcesAt(o.Tree, c.block)
 	hasDefaults := len(m.limitRangesOf(e)) > 0
 	if hasDefaults && written == (kube.Resources{}) {
-		return true
+		return true // The manifest has no amounts, so those of the pods may be the defaults of a LimitRange.
 	}
 	// If the pods have an amount that their complete manifest lacks, something outside the repository adds it, and may also override the
 	// edit. A patch, an operator's resource or a namespace with a LimitRange explains a missing amount.
 	_, isInPod := podSpecAround(o.Tree, c.block)
 	mayBePartial := !isInPod || o.Patch != nil || hasDefaults
-	isComplete := func(has kube.Resources) bool {
-		return mayBePartial || !lacksAny(withDefaultRequests(written), e.changingOf(has))
+	isComplete := func(inCluster kube.Resources) bool {
+		return mayBePartial || !lacksAny(withDefaultRequests(written), e.changingOf(inCluster))
 	}
 	if m.hasPresentAmounts(e, o, c.block) && isComplete(resourcesOf(e.Unchanged())) {
 		return true

@@ -18,16 +18,21 @@ import (
 // It relies on the trace (see trace.go), which has the "site" of each amount, where it is written in a file, and its "destinations", where
 // it arrives in rendered objects. An amount is edited at its site if that changes nothing else. If the site is in a base that staging and
 // production share, the amount is instead added to a patch or to Helm values that only this object gets.
+//
+// A "block" is a map with requests and limits. An update lists the values that have to change in one block, and each of those is a "write".
+// An obstacle tells the user why a size is not written. In a gitops.Object, Release is set if the object stands for a Helm release and its
+// values, MadeBy is the release whose chart has rendered the object, and Root is the deployment of a directory that it belongs to.
 
 // editSet is one way to make an update: the edits of files that together give a service its size.
 type editSet struct {
 	*update
-	object *gitops.Object   // nil for a marked block
-	copies []*gitops.Object // see match
+	object *gitops.Object   // nil if the owner has pointed out the block with a "# tidemark:" comment, a marker
+	copies []*gitops.Object // the same object in further clusters or listings, which has to change too
 	edits  []edit
 	// moved says why some amounts cannot be edited where they are written, and are added elsewhere. It is "" if none are.
 	moved string
-	// isTrial says that the edits are a guess from the names of the keys in a chart's values. See editFinder.trials.
+	// isTrial says that the edits are a guess: they fill an empty or missing block of Helm values, such as worker.resources, whose keys
+	// suggest this container. Only rendering the chart with them shows whether the chart reads that block.
 	isTrial bool
 	// isUnproven says that the edits rest on a marker alone, and that no rendering confirms them.
 	isUnproven bool
@@ -37,12 +42,12 @@ type editSet struct {
 type editFinder struct {
 	*trace
 	repository *gitops.Repository
-	problems   []gitops.Problem
-	marked     map[*yaml.Node]string // the service of each marked block, by the maps in it
+	problems   []gitops.Problem      // the parts of the repository that cannot be rendered
+	marked     map[*yaml.Node]string // for each map in a block with a marker, the service that the marker names
 	isDeployed func(*gitops.Object) bool
-	claimed    map[gitops.ID][]string // see matching
-	charts     chartUsers
-	isCopy     map[*gitops.Object]bool // the copies of all matches, with their releases
+	claimed    map[gitops.ID][]string  // the services that run from each object
+	charts     chartUsers              // how many releases get the defaults of each chart
+	isCopy     map[*gitops.Object]bool // the objects in the copies of any edit set, and their Helm releases
 }
 
 // insertionPoint is a map in a file to which amounts can be added. The map becomes the part of a rendered object at the path at.
@@ -67,7 +72,8 @@ func (f *editFinder) editSets(u *update, o *gitops.Object) ([]editSet, *obstacle
 	return nil, why
 }
 
-// editSetsForAllWrites returns the edit sets that make all writes of an update. It guesses only if the trace shows no way.
+// editSetsForAllWrites returns the edit sets that make all writes of an update. Only if the trace shows no place for them does it guess at
+// blocks of Helm values. Guesses come with an obstacle, which is reported if they all turn out wrong.
 func (f *editFinder) editSetsForAllWrites(u *update, o *gitops.Object) ([]editSet, *obstacle) {
 	sets, why := f.tracedEditSets(u, o)
 	if len(sets) > 0 {
@@ -85,14 +91,17 @@ func (f *editFinder) editSetsForAllWrites(u *update, o *gitops.Object) ([]editSe
 
 // tracedEditSets returns edit sets that change each amount where it is written. Amounts that are missing, or that cannot be edited there,
 // go into a block or a document that only this object gets. There is one edit set for each such place.
+//
+// For example, if the request is written in the overlay and the limit in a shared base, each edit set changes the request in place, and
+// adds the limit to a different patch or layer of values.
 func (f *editFinder) tracedEditSets(u *update, o *gitops.Object) (sets []editSet, why *obstacle) {
 	var (
-		inPlace []edit
-		pending []write
+		inPlace []edit  // the edits of amounts where they are written
+		pending []write // the writes that need another place
 	)
 	for _, w := range u.allWrites() {
 		s := f.siteAt(o, w.path)
-		if s == nil && w.path.text(u.tree) != "" {
+		if s == nil && w.path.text(u.tree) != "" { // The object has the amount, but the trace cannot tell from which file.
 			return nil, f.notWritten(o, w.path)
 		}
 		if s == nil {
@@ -135,8 +144,8 @@ func (f *editFinder) tracedEditSets(u *update, o *gitops.Object) (sets []editSet
 	return sets, cmp.Or(blockedInValues, why)
 }
 
-// others returns the destinations that would change unintentionally if their site got a value. Those in objects that are not deployed do
-// not count.
+// others returns those of a site's destinations that would change unintentionally if the site got a new value. A destination in o is
+// intended if the update writes the same value there. Destinations in objects that are not deployed do not count.
 func (f *editFinder) others(destinations []destination, u *update, o *gitops.Object, value string) []destination {
 	return slices.DeleteFunc(slices.Clone(destinations), func(dest destination) bool {
 		isIntended := func(w write) bool { return w.value == value && slices.Equal(w.path, dest.path) }
@@ -170,7 +179,7 @@ func (f *editFinder) insertionPoints(u *update, o *gitops.Object) (points []shar
 		}
 	}
 	for _, d := range f.documentsOf(o) {
-		if d.missingKeys == nil {
+		if d.missingKeys == nil { // Otherwise it only stands for inline Helm values that do not exist yet.
 			add(insertionPoint{d.source, d.mapping, nil}, d.destinations)
 		}
 	}
@@ -185,7 +194,7 @@ func (f *editFinder) editsIn(point insertionPoint, others []destination, u *upda
 			return nil, nil
 		}
 		if s := f.siteAt(o, w.path); s != nil && s.mapping == e.mapping {
-			return nil, nil // That is the place that cannot be edited.
+			return nil, nil // The amount is written in this very map, and the caller has found that it cannot be edited there.
 		}
 		if why := f.checkEdit(u, o, e, others); why != nil {
 			return nil, why
@@ -201,12 +210,16 @@ func (f *editFinder) checkEdit(u *update, o *gitops.Object, e edit, others []des
 	isOfRelease := func(dest destination) bool {
 		return dest.object == o || (o.MadeBy != nil && dest.object.MadeBy == o.MadeBy)
 	}
+	// The file may have the defaults of a chart, which other releases get too. If the amount is also shared within this release, that is
+	// reported instead, below: values of its own would not help the release then.
 	if why := f.checkDefaults(u.entry, o, e.source); why != nil && !slices.ContainsFunc(others, isOfRelease) {
 		return why
 	}
 	if len(others) > 0 {
 		if o.MadeBy != nil {
-			others = prefer(others, isOfRelease) // Values of its own would keep the other releases out of it.
+			// Name only the sharing within this release, if there is any. Values of its own would end the sharing with other releases, but
+			// not that.
+			others = prefer(others, isOfRelease)
 		}
 		return withOwnPatch(at+" "+f.describeSharing(o, others), u, o, slices.Concat(others, f.inheritingDestinations(u, o))).under(causeShared)
 	}
@@ -266,7 +279,9 @@ func (f *editFinder) describeSharing(o *gitops.Object, others []destination) str
 	areSiblings := o.MadeBy != nil
 	for _, dest := range others {
 		name := dest.describe(o)
-		if dest.object.IsIncluded && dest.object != o { // A base counts only because of these services, which its own name does not tell.
+		// An object of a Kustomize base counts as deployed only because some services run directly from it. Name them, or the reader would
+		// not see why the base matters.
+		if dest.object.IsIncluded && dest.object != o {
 			name += " as the manifest of " + listSome(slices.Clone(f.claimed[dest.object.ID()]))
 		}
 		names = append(names, name)
@@ -298,8 +313,9 @@ func notAnAmount(at, text string) *obstacle {
 	return &obstacle{why: fmt.Sprintf("%s has %.40q, which is not an amount", at, text), remedy: "write an amount there, or change the variable by hand where it is set, as in postBuild.substitute"}
 }
 
-// editSetsFor returns the ways to give a service its size in the block of a match. It returns neither an edit set nor an obstacle if the
-// block has that size already.
+// editSetsFor returns the ways to give a service the size in e. The match c is the rendered object and the block that were found for the
+// service. It also adds cautions for the reviewer where the match rests on weak evidence. It returns neither an edit set nor an obstacle if
+// the block has that size already.
 func (f *editFinder) editSetsFor(e Entry, c match, options updateOptions) (*update, []editSet, *obstacle) {
 	u, err := newUpdate(e, c.object.Tree, c.block, options)
 	if variable, ok := errors.AsType[notAnAmountError](err); ok {

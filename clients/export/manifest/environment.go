@@ -13,26 +13,39 @@ import (
 //
 // Much of the evidence is in a candidate's root, which is the deployment of a directory or a file that has produced it. A root "is reached"
 // if it counts as deployed. A release "is assumed" if the repository has its chart, but nothing that installs it.
+//
+// A candidate (the type match) is a rendered object with the path of its "block", the map with the requests and limits, which are its
+// "amounts". An Entry is the size to export for a service, which is one container of a workload. A deployer is the object of Flux or Argo
+// CD that deploys a root. m.Environment is the value of --environment, and m.repository.Roots are the values of --root.
 
 // narrow returns the candidates for which there is the best evidence. For a candidate that is a Helm release, it also looks up the
 // service's block in the values.
+//
+// It applies one filter after the other, the strongest evidence first. A filter with prefer keeps all candidates if none passes it.
 func (m *matcher) narrow(e Entry, found []match) []match {
 	for i := range found {
 		if found[i].object.Release != nil {
 			m.findBlock(e, &found[i])
 		}
 	}
+	// Drop the candidates that fit by name alone, unused patches, and those that lose to a deployed candidate.
 	found = prefer(found, func(c match) bool { return !m.sharesOnlyItsName(e, c) && !isUnusedPatch(c) })
 	found = prefer(found, func(c match) bool { return !m.isOutranked(e, c, found) })
+	// Go by the environment. IsOf holds if a cluster, a directory or a file of values on the way to the root has that name.
+	// Root.Environment is set only for an assumed release, such as prod for values-prod.yaml. If the user has named another environment, it
+	// is dropped.
 	name := m.environmentOf(e)
 	if name != e.GetWorkload().GetCluster() {
 		found = slices.DeleteFunc(found, func(c match) bool { return c.object.Root.Environment != "" && !c.object.Root.IsOf(name) })
 	}
 	all := prefer(found, func(c match) bool { return c.object.Root.IsOf(name) })
+	// Keep the candidates that are most certain to be deployed.
 	found = slices.DeleteFunc(slices.Clone(all), func(c match) bool {
 		return slices.ContainsFunc(all, func(other match) bool { return m.deploymentRank(e, other.object) > m.deploymentRank(e, c.object) })
 	})
-	// The rest are deployed alike, so only what they have in common with the workload tells them apart.
+	// The rest are deployed alike, so only what they have in common with the workload tells them apart: a namespace, being a rendered
+	// object or a release with the name of a rendered one, labels, the name of the cluster, the directory from which the deployment starts,
+	// and an environment that is a word of the namespace.
 	for _, fits := range []func(*gitops.Object) bool{
 		func(o *gitops.Object) bool { return o.Namespace != "" },
 		func(o *gitops.Object) bool { return o.Release == nil || hasNameOfRenderedRelease(o, found) },
@@ -81,9 +94,9 @@ func (m *matcher) deploymentRank(e Entry, o *gitops.Object) int {
 	case isAssumed(o):
 		return 0
 	case o.IsIncluded:
-		return 1
+		return 1 // It is from a base, which other kustomizations include.
 	case isLoose(o) && isOfHelm(e) && m.kindOf(o) == nil:
-		return 2 // It may be the saved output of a chart.
+		return 2 // Helm manages the workload, so a plain manifest that nothing includes may be the saved output of a chart.
 	case !o.Root.IsReached:
 		return 3
 	default:
@@ -92,7 +105,8 @@ func (m *matcher) deploymentRank(e Entry, o *gitops.Object) int {
 }
 
 // joinCopies merges the chosen matches into one, if they are meant to have the same size. That is so if they are one deployment that is
-// listed several times, or are all in the environment that the user has named. Otherwise it returns them unchanged.
+// listed several times, or are all in the environment that the user has named. The first match then lists the other objects as its copies,
+// together with any further listings of it among all candidates. Otherwise joinCopies returns the matches unchanged.
 func (m *matcher) joinCopies(chosen, all []match) []match {
 	if len(chosen) == 0 {
 		return nil
@@ -118,7 +132,7 @@ func (m *matcher) areCopies(a, b *gitops.Object) bool {
 	case a.IsListedWith(b):
 		return true
 	case a.Root == b.Root, !a.Root.MentionsSameEnvironments(b.Root):
-		return false // A directory that the user names may have all environments.
+		return false // The user may have named a directory such as clusters, which has both staging and prod.
 	case a.Root.IsOf(m.Environment) && b.Root.IsOf(m.Environment):
 		return true
 	default:
@@ -142,9 +156,11 @@ func (m *matcher) assumedAlternatives(e Entry, best, all []match) (others []matc
 		return nil
 	}
 	root, w := best[0].object.Root, e.GetWorkload()
+	// There is no doubt if the installed release is named after the cluster or the environment, or if the user has named the roots.
 	if root.IsOf(w.GetCluster()) || root.IsOf(m.Environment) || len(m.repository.Roots) > 0 {
 		return nil
 	}
+	// Nor is there any if one of its files of values is named after a word of the namespace, as values-prod.yaml is for shop-prod.
 	isEnvironment := func(word string) bool { return !strings.Contains(root.Path, word) && root.IsNamedAfter(word) }
 	if slices.ContainsFunc(strings.Split(w.GetNamespace(), "-"), isEnvironment) {
 		return nil
@@ -172,25 +188,26 @@ func isLoose(o *gitops.Object) bool {
 	return isManifest && o.Root.Kustomization == "" && o.Root.Deployer == nil
 }
 
+// isOfHelm reports whether the labels of the workload in the cluster say that Helm has installed it.
 func isOfHelm(e Entry) bool {
 	w := e.workload()
 	return w.ManagedBy() == "Helm" || w.Label("heritage") == "Helm" || w.Label("helm.toolkit.fluxcd.io/name") != ""
 }
 
 // isCopy reports whether an object only looks like the workload, as an example or the saved output of Helm or kubectl does. An object that
-// Flux or Argo CD deploys is never such a copy.
+// Flux or Argo CD deploys is never such a lookalike. This has nothing to do with the copies of joinCopies, which are all deployed.
 func (m *matcher) isCopy(e Entry, o *gitops.Object) bool {
 	if o.Root.Deployer != nil || o.Patch != nil || releaseOf(o) != nil {
 		return false
 	}
 	if len(m.repository.Roots) > 0 && o.Root.IsReached && !isLoose(o) {
-		return false
+		return false // The user has said with --root that it is deployed.
 	}
 	if isOfHelm(e) && m.kindOf(o) == nil && !mentionsHelm(o) {
-		return true
+		return true // The workload has Helm's labels, which it cannot have got from this plain manifest.
 	}
 	if !isLoose(o) || m.repository.IsNamed(o.Root.Path) {
-		return false
+		return false // Something includes it, or the user has passed exactly this path to --write.
 	}
 	if gitops.Text(o.Tree, "metadata", "uid") != "" {
 		return true // It is the saved output of kubectl.
@@ -208,6 +225,8 @@ func (m *matcher) checkRoot(o *gitops.Object) *obstacle {
 	if o.Release != nil && o.Release.Failure != "" {
 		return &obstacle{cause: "the chart cannot be rendered", why: o.Release.Failure, remedy: "correct that, or " + markIt}
 	}
+	// The same files may be deployed to several clusters, while the size was computed for one. That is accepted only if the user has named
+	// their directory or file of values with --environment.
 	root, why := o.Root.Repeated()
 	if root == nil || root.IsNamedAfter(m.Environment) {
 		return nil
@@ -219,7 +238,8 @@ func (m *matcher) checkRoot(o *gitops.Object) *obstacle {
 	return &obstacle{cause: "several clusters may get the same size", why: why, remedy: remedy}
 }
 
-// checkEnvironment refuses a name that the repository does not have, as the export would then go by the amounts alone.
+// checkEnvironment refuses a value of --environment that nothing in the repository is named after. The export would otherwise ignore the
+// flag, and choose among the candidates by their amounts alone. selected has the namespaces of the services that are exported.
 func checkEnvironment(name string, rendering *gitops.Rendering, selected map[location]bool) error {
 	if name == "" {
 		return nil

@@ -15,6 +15,9 @@ import (
 )
 
 // This file makes the Kustomize patches that an export prints. It reads no repository, and knows a workload only from what the server says.
+//
+// An Entry is the size to export for one service, which is one container of a workload. The server learns of workloads from sources, the
+// programs that send it usage data.
 
 // workloadKinds are the kinds whose lists of containers Kustomize merges by name.
 var workloadKinds = map[string]struct {
@@ -30,9 +33,9 @@ var workloadKinds = map[string]struct {
 
 // Kustomize makes strategic merge patches.
 type Kustomize struct {
-	Operators     []*operator.Kind // besides the built-in ones
-	OmitNamespace bool             // for manifests that name none
-	AllReplicas   bool             // also replicas that stay as they are, if the policy sizes them
+	Operators     []*operator.Kind // descriptions of operators' custom resources, besides the built-in ones
+	OmitNamespace bool             // leaves the namespace out of the patches, for manifests that name none
+	AllReplicas   bool             // also writes an unchanged count of replicas, if the policy has Tidemark choose that count
 }
 
 // target is the object that a patch is for.
@@ -42,9 +45,11 @@ type target struct{ apiVersion, kind, namespace, name string }
 // comments. leftOut has one sentence for each of them.
 func (k Kustomize) Patches(entries []Entry) (documents []Document, leftOut []string) {
 	var manual Document
-	places := map[target]int{}
+	places := map[target]int{} // the index of each object's patch in documents
 	for _, e := range sorted(entries) {
 		to, change, err := k.locate(e)
+		// Mention a service without a patch only if that matters: its size should change, or its pods may have been resized in place and
+		// would lose that size with the next rollout.
 		if err != nil && (e.Change() > 0 || e.mayDifferFromManifest()) {
 			leftOut = append(leftOut, fmt.Sprintf("%s is left out: %v", e.GetService(), err))
 			resources, _ := json.Marshal(e.resources()) // Maps of strings cannot fail.
@@ -102,7 +107,9 @@ func (k Kustomize) locate(e Entry) (target, addSize, error) {
 		path := append(strings.Split(kind.podSpec, "."), "containers")
 		containers, _, _ := unstructured.NestedSlice(patch, path...)
 		if len(containers) == 0 && e.mainContainer != "" && e.mainContainer != w.GetContainer() {
-			containers = append(containers, map[string]any{"name": e.mainContainer}) // The first container is the default of kubectl.
+			// A patch for only a sidecar would move it to the front, where kubectl takes it as the default container. So name the main
+			// container first.
+			containers = append(containers, map[string]any{"name": e.mainContainer})
 		}
 		setInPatch(patch, append(containers, map[string]any{"name": w.GetContainer(), "resources": e.resources()}), path...)
 		if kind.hasReplicas && (e.changesReplicas() || k.AllReplicas && e.GetSizesReplicas()) {
@@ -119,11 +126,13 @@ func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name
 		return nil, fmt.Errorf("a %s has no field for this container", kind.Kind)
 	}
 	keys, ok := path.Keys()
-	if !ok || name == "" { // In a custom resource, Kustomize would replace a whole list.
+	// Keys fails if the path leads through a list. In a custom resource, Kustomize would replace that whole list.
+	if !ok || name == "" {
 		return nil, fmt.Errorf("no patch reaches %s of its %s; --write edits its file, and --format values prints what to put there", path, kind.Kind)
 	}
 	return func(patch map[string]any) []string {
-		for list, amounts := range e.resources() { // The field may have other keys, as that of a TidbCluster does.
+		// Set requests and limits one by one, because they may be fields of a larger map, as in a TidbCluster.
+		for list, amounts := range e.resources() {
 			setInPatch(patch, amounts, append(keys[:len(keys):len(keys)], list)...)
 		}
 		if e.changesReplicas() {
@@ -133,7 +142,7 @@ func editResource(e Entry, kind *operator.Kind, workload operator.Workload, name
 	}, nil
 }
 
-// setInPatch puts a value into a patch. That cannot fail, as all fields on the way are maps that set has made.
+// setInPatch puts a value into a patch. That cannot fail, as all fields on the way are maps that this file has made.
 func setInPatch(patch map[string]any, value any, path ...string) {
 	_ = unstructured.SetNestedField(patch, value, path...)
 }

@@ -12,8 +12,11 @@ import (
 
 // This file writes the section "Left out" of the text for a pull request: the services whose size was not written, why not, and what the
 // owner can do. GitHub limits the length of that text, so the functions are told how many bytes they may use.
+//
+// A service is one container of a workload. Each LeftOut has a cause, which is a heading that many services share, a sentence why, and a
+// remedy, which may come with a snippet of YAML to paste. asText escapes a text for Markdown.
 
-// groupBy returns the items that have the same key, in the order of their first ones.
+// groupBy groups the items by their keys. The groups are in the order in which their keys first occur.
 func groupBy[T any](items []T, keyOf func(T) string) (groups [][]T) {
 	places := map[string]int{}
 	for _, item := range items {
@@ -44,15 +47,17 @@ func describeLeftOut(all []LeftOut, maxLength int) []string {
 	return lines
 }
 
-// describeCause describes the services with one cause. If the details of a service do not fit, it is only named.
+// describeCause describes the services with one cause. They are grouped by remedy, and within that by why, so that each sentence is printed
+// once: a why, its services, further whys with theirs, and then the remedy. A service whose details do not fit is only named, at the end.
 func describeCause(services []LeftOut, maxLength int) (lines []string) {
 	var names, rest []string
 	for _, left := range services {
 		names = append(names, "- "+asText(left.GetService()))
 	}
+	// Reserve the bytes to name every service, but let the details have at least a quarter.
 	forDetails := max(maxLength-lengthOf(names), maxLength/4)
 	for _, sameRemedy := range groupBy(services, func(l LeftOut) string { return l.remedy + l.snippet }) {
-		remedy, known := describeRemedy(sameRemedy), len(lines)
+		remedy, linesBefore := describeRemedy(sameRemedy), len(lines)
 		for _, same := range groupBy(sameRemedy, func(l LeftOut) string { return l.why }) {
 			why := []string{"- Why not: " + asText(same[0].why) + "."}
 			for _, left := range same {
@@ -61,10 +66,10 @@ func describeCause(services []LeftOut, maxLength int) (lines []string) {
 					rest = append(rest, "- "+asText(left.GetService()))
 					continue
 				}
-				lines, why = append(lines, item...), nil
+				lines, why = append(lines, item...), nil // Only the first service that fits is preceded by the why.
 			}
 		}
-		if len(lines) > known {
+		if len(lines) > linesBefore {
 			lines = append(lines, remedy...)
 		}
 	}
@@ -78,7 +83,7 @@ func describeCause(services []LeftOut, maxLength int) (lines []string) {
 // describeRemedy says what to do for some services with the same remedy.
 func describeRemedy(services []LeftOut) []string {
 	remedy, snippet := services[0].remedy, services[0].snippet
-	if len(services) == 1 {
+	if len(services) == 1 { // A remedy may suggest the comment "# tidemark: SERVICE". Fill in the name if there is only one.
 		remedy = strings.ReplaceAll(remedy, anyMarker, "`# tidemark: "+services[0].GetService()+"`")
 	}
 	if snippet == "" {

@@ -12,14 +12,17 @@ import (
 
 // This file checks a new size against the LimitRanges that the repository deploys, so that an export writes no size that Kubernetes would
 // refuse.
+//
+// An Entry is the new size of a service, which is one container of a workload, and Entry.Unchanged is its present size.
 
-// limitRangesOf returns the LimitRanges that may be in the namespace of a service.
+// limitRangesOf returns the LimitRanges that may be in the namespace of a service. That includes those whose manifests name no namespace.
 func (m *matcher) limitRangesOf(e Entry) []*gitops.Object {
 	return slices.Concat(m.limitRanges[e.GetWorkload().GetNamespace()], m.limitRanges[""])
 }
 
-// checkLimitRanges returns an obstacle if a LimitRange allows the present amounts of a container, but not the new ones. The deployer would
-// apply such an edit, and the workload could then create no pod.
+// checkLimitRanges returns why a size is not written, if a LimitRange allows the present requests and limits of a container, but not the
+// new ones. Flux or Argo CD would apply such an edit, and the workload could then create no pod. A LimitRange that the present size
+// violates too is ignored, as the pods run in spite of it.
 func (m *matcher) checkLimitRanges(e Entry) *obstacle {
 	for _, o := range m.limitRangesOf(e) {
 		for _, item := range gitops.Items(o.Tree, "spec", "limits") {
@@ -42,9 +45,9 @@ func (m *matcher) checkLimitRanges(e Entry) *obstacle {
 // brokenBound returns the field of an item of a LimitRange that the amounts of a resource violate, or "".
 func brokenBound(item any, e Entry, r size.Resource) string {
 	bound := func(field string) float64 {
-		parsed, _ := quantity.Parse(gitops.Text(item, field, model.ResourceKey(r))) // A missing one is 0.
+		parsed, _ := quantity.Parse(gitops.Text(item, field, model.ResourceKey(r))) // A missing bound is 0.
 		if r == size.CPU && field != "maxLimitRequestRatio" {
-			return float64(parsed.MilliValue())
+			return float64(parsed.MilliValue()) // An Entry has CPU in millicores.
 		}
 		return parsed.AsApproximateFloat64()
 	}

@@ -58,8 +58,11 @@ func Print(out io.Writer, documents []Document) error {
 	return nil
 }
 
-// Entry is the size that a service, which is one container of one workload, should have in its manifest. A size in Git stays for days, so
-// the embedded recommendation is without temporary CPU, and without pins that end.
+// Entry is the size that a service, which is one container of one workload, should have in its manifest. The embedded recommendation of
+// Tidemark's server has the current size and the reasons.
+//
+// A size in Git stays for days. So Requests, Limits and the embedded recommendation leave out what holds only for a while: CPU that is
+// added temporarily for a peak, and pins with an end. A pin is a size that a person has fixed by hand.
 type Entry struct {
 	*tidemarkv1.Recommendation
 	Requests size.Size
@@ -70,16 +73,17 @@ type Entry struct {
 	published *tidemarkv1.Recommendation
 
 	writtenLimits size.Limits // the limits that an edit replaces in a file, which may differ from those in the cluster
-	mainContainer string      // of its pod; empty if that is unknown, or an init container
+	mainContainer string      // the main container of its pod; empty if that is unknown or is an init container
 
+	// A setting is an option of the program in the container that needs a certain amount of memory, such as -Xmx of a JVM.
 	setting          string // why a setting in the repository keeps more memory than is recommended
 	keepsMemory      bool   // that setting prevents any scale-down of memory
 	isSettingUnknown bool   // there are signs of such a setting, but its value is unknown
 }
 
-// NewEntries returns the entry of each service, which may be its current size.
+// NewEntries returns an entry for each recommendation. A service that needs no change gets an entry with its current size.
 func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) {
-	containers := map[string]string{}
+	containers := map[string]string{} // the name of each service's container, except for init containers
 	for _, r := range recommendations {
 		if !isInitContainer(r) {
 			containers[r.GetService()] = r.GetWorkload().GetContainer()
@@ -89,12 +93,13 @@ func NewEntries(recommendations []*tidemarkv1.Recommendation) (entries []Entry) 
 		main, _ := model.MainService(r.GetService(), r.GetWorkload())
 		requests, limits := model.ManifestSize(r)
 		lasting := model.Lasting(r)
-		// The recommended size may hold only for the moment, as under a pin, or only for today. A manifest needs a size that lasts.
+		// The recommended size may hold only for the moment, but the text of the export compares the written size with it. So replace it
+		// with the size that lasts.
 		switch {
-		case r.GetPlanned() != nil:
+		case r.GetPlanned() != nil: // The policy has minimums for certain hours, or a pin with an end is in force.
 			lasting = proto.CloneOf(lasting)
 			lasting.Recommended, lasting.RecommendedLimits, lasting.Partial = model.SizeToAPI(requests), model.LimitsToAPI(limits), nil
-		case r.GetManifestMemoryBytes() > 0:
+		case r.GetManifestMemoryBytes() > 0: // The recommended memory follows only the last day, and a manifest needs at least this much.
 			lasting = proto.CloneOf(lasting)
 			lasting.Recommended.MemoryBytes = model.LastingMemory(r, r.GetRecommended().GetMemoryBytes(), limits.MemoryBytes)
 		}
@@ -112,7 +117,7 @@ func (e Entry) isSidecar() bool {
 	return isSidecar
 }
 
-// workload returns what the server knows of the controller of its pods.
+// workload returns what the server knows of the workload. Without a UID, its kind was reported without an API group, and may be of any.
 func (e Entry) workload() operator.Workload {
 	w := e.GetWorkload()
 	return operator.Workload{Kind: w.GetKind(), Name: w.GetName(), Labels: e.GetLabels(), LacksGroup: w.GetUid() == ""}
@@ -126,8 +131,8 @@ func (e Entry) Unchanged() Entry {
 
 // Change returns the largest change of a request, a limit or the replicas, as a share of the current amount.
 //
-// The policy's max_change may allow only a step towards the recommended size. The whole distance counts then, because a --min-change above
-// max_change would otherwise never be reached.
+// The policy's max_change may allow only a step towards the recommended size, and the whole distance counts then. The export skips changes
+// below --min-change. If only the step counted, a max_change of 10 % with a --min-change of 20 % would never export anything.
 func (e Entry) Change() float64 {
 	current, whole := model.SizeFromAPI(e.GetCurrent()), e.Requests
 	for _, r := range size.Resources {
@@ -140,8 +145,9 @@ func (e Entry) Change() float64 {
 		model.LargestChange(amounts(model.LimitsFromAPI(e.GetCurrentLimits())), amounts(e.Limits)))
 }
 
-// mayDifferFromManifest reports whether the pods may have another size than their manifest, because an agent may have resized them. An
-// export with --all has to name such a service if it leaves it out, since the pods could lose that size.
+// mayDifferFromManifest reports whether the pods may have another size than their manifest, because Tidemark's agent may have resized them
+// in place. An export with --all, which also writes the sizes that need no change, has to name such a service if it cannot write its size.
+// The pods could lose that size with the next rollout.
 //
 // Nearly every pod of a service mesh has an injected container, and naming them all would be noise. So an injected container counts only if
 // it is known to have been changed.
@@ -193,6 +199,7 @@ func (e Entry) describeChanges() string {
 			continue
 		}
 		change := fmt.Sprintf("%s from %s to %s", r, r.Format(from), r.Format(to))
+		// The exported amount falls short of the recommended one because of max_change, unless a setting has kept the memory higher.
 		if to != recommended.Get(r) && (r != size.Memory || e.setting == "") {
 			change += " (as far as max_change allows towards " + r.Format(recommended.Get(r)) + ")"
 		}
@@ -251,7 +258,7 @@ func (e Entry) reasonsFor(r size.Resource) (messages []string) {
 	return messages
 }
 
-// holdsOf returns the messages that say why a resource stays as it is.
+// holdsOf returns the server's messages that say why a change of a resource has to wait.
 func (e Entry) holdsOf(r size.Resource) (messages []string) {
 	for _, why := range e.GetReasons() {
 		holdsIt := reason.Resource(why.GetCode()) == model.ResourceKey(r) && reason.IsWait(why.GetCode())
@@ -266,7 +273,7 @@ func (e Entry) holdsOf(r size.Resource) (messages []string) {
 func (e Entry) otherReasons() (messages []string) {
 	for _, why := range e.GetReasons() {
 		if why.GetCode() == reason.NoAgent || why.GetCode() == reason.Routine {
-			continue // An export takes the place of an agent.
+			continue // These are about changes by an agent, and an export takes the place of an agent.
 		}
 		isCause := slices.ContainsFunc(e.GetCauses(), func(c *tidemarkv1.Cause) bool { return c.GetReason().GetCode() == why.GetCode() })
 		isGeneral := reason.Resource(why.GetCode()) == "" && !reason.OnlyDelays(why.GetCode())

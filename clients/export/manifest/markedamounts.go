@@ -18,6 +18,9 @@ import (
 // A marker is a comment such as "# tidemark: shop/cart", by which the owner says where the size of a service is written. It usually marks a
 // block with requests and limits. But some charts have a layout of their own, such as memoryRequest: 4Gi. Each amount then gets a marker of
 // its own, and this file edits such amounts.
+//
+// An amount is one request or limit, and a service is one container of a workload. amountPaths lists the four amounts in this order:
+// requests.cpu, requests.memory, limits.cpu, limits.memory.
 
 // namedAmount matches what may follow the service in such a marker.
 var namedAmount = regexp.MustCompile(`\b(requests|limits)\.(cpu|memory)\b`)
@@ -32,6 +35,7 @@ func amountsMeant(comment string, keys path) (amounts []path) {
 		return amounts
 	}
 	words := wordsOf(keys[max(0, len(keys)-2):]...)
+	// Keep the amounts of which both names occur in the keys. Three letters are enough, so that memReq means requests.memory.
 	amounts = slices.DeleteFunc(slices.Clone(amountPaths), func(amount path) bool {
 		return slices.ContainsFunc(amount, func(name string) bool {
 			return !slices.ContainsFunc(words, func(word string) bool { return strings.HasPrefix(word, name[:len("req")]) })
@@ -61,10 +65,14 @@ func lacksUnit(text string, r size.Resource, present int64) bool {
 	return err == nil && cores >= max(10, 100*present/1000)
 }
 
-// editSetForAmounts returns the edits of the marked amounts of a service. An amount without a marker is assumed to stay as it is in the
-// cluster.
+// editSetForAmounts returns the edits that give the marked amounts of a service the size in e, or the obstacle that prevents it.
+//
+// It first builds an ordinary block from the marked values, so that newUpdate can decide which amounts to write, as it does for any other
+// block. It then turns each such write into an edit of the marked value. An amount without a marker cannot be edited, and is assumed to
+// stay as it is in the cluster. If it should have changed, the reviewer gets a caution.
 func editSetForAmounts(marked []marker, e Entry, options updateOptions) (editSet, *obstacle) {
 	block := map[string]any{"requests": map[string]any{}, "limits": map[string]any{}} // as if the amounts had the usual layout
+	// Below, e loses the changes of unmarked amounts, and wanted keeps them.
 	wanted, current := e, e.Unchanged()
 	markerOf := map[string]marker{}
 	for _, m := range marked {
@@ -73,9 +81,9 @@ func editSetForAmounts(marked []marker, e Entry, options updateOptions) (editSet
 		}
 	}
 	for i, amount := range amountPaths {
-		r, present, next := size.Resource(i%2), current.Requests.Get, e.Requests.Set
+		r, present, setNew := size.Resource(i%2), current.Requests.Get, e.Requests.Set
 		if amount[0] == "limits" {
-			present, next = current.Limits.Get, e.Limits.Set
+			present, setNew = current.Limits.Get, e.Limits.Set
 		}
 		text := r.Format(present(r))
 		if m, ok := markerOf[amount.String()]; ok {
@@ -84,20 +92,22 @@ func editSetForAmounts(marked []marker, e Entry, options updateOptions) (editSet
 				return editSet{}, &obstacle{why: fmt.Sprintf("%s has %.40q, which the chart must give a unit", m, text), remedy: "change it by hand"}
 			}
 		} else {
-			next(r, present(r))
+			setNew(r, present(r))
 		}
 		gitops.Map(block, amount[0])[amount[1]] = text
 	}
 	unmarked := &obstacle{why: "an amount that should change has no marker", remedy: "mark each of its requests and limits, or change that one by hand"}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if e.Limits.Get(r) > 0 && e.Requests.Get(r) > e.Limits.Get(r) {
-			return editSet{}, unmarked
+			return editSet{}, unmarked // Changing only the marked amount would put the request above the limit.
 		}
 	}
 	u, err := newUpdate(e, map[string]any{"resources": block}, path{"resources"}, options)
 	if err != nil {
 		return editSet{}, &obstacle{why: err.Error(), remedy: "change it by hand"}
 	}
+	// One value may be marked for several amounts, such as both the request and the limit. values has what each should become, so that it
+	// is edited only once, and only if those amounts agree.
 	result, values := editSet{update: u}, map[*yaml.Node]string{}
 	for _, amount := range amountPaths {
 		m, ok := markerOf[amount.String()]

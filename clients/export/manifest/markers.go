@@ -19,6 +19,9 @@ import (
 // This file finds and follows markers. A marker is a comment such as "# tidemark: shop/cart" in a YAML file, by which the owner says where
 // the size of a service is written. It stands on or above a block (a map with requests and limits) or a single amount. The export edits a
 // marked place even if it could not have found or proven that place by itself.
+//
+// A service is one container of a workload, an amount is one request or limit, and a source is a parsed file. An obstacle tells the user
+// why a size is not written.
 
 // marker is one such comment, and the block or the amount that it marks.
 type marker struct {
@@ -27,7 +30,7 @@ type marker struct {
 	line    int
 
 	document *yaml.Node // the YAML document around the marked value; nil if the comment marks nothing
-	block    path       // of the marked value in that document
+	block    path       // the path of the marked value in that document
 	value    *yaml.Node
 
 	// These are set if the value is a single amount.
@@ -53,14 +56,15 @@ func serviceMarkedIn(line string) string {
 // markers holds all markers in the files that may be written to.
 type markers struct {
 	byService map[string][]marker
-	unusable  map[string]*obstacle // by service
+	unusable  map[string]*obstacle // by service, why its marker cannot be followed
 	all       []marker
 }
 
 func findMarkers(repository *gitops.Repository, files *sources) markers {
 	found := markers{byService: map[string][]marker{}, unusable: map[string]*obstacle{}}
 	for _, name := range repository.WritableFiles() {
-		content, _ := files.rendering.Read(name) // The rendering names a file that is too large.
+		content, _ := files.rendering.Read(name) // A file that is too large is already reported as a problem of the rendering.
+		// Skip the files without a marker before parsing them. In UTF-16, which has zero bytes, this search would not find one.
 		if isUTF16 := bytes.IndexByte(content, 0) >= 0; !isUTF16 && !bytes.Contains(content, []byte("tidemark:")) {
 			continue
 		}
@@ -69,6 +73,7 @@ func findMarkers(repository *gitops.Repository, files *sources) markers {
 			found.add(s.markers())
 			continue
 		}
+		// The file is no valid YAML. Tell the services that it marks why their markers do not work.
 		for line := range strings.Lines(string(content)) {
 			if service := serviceMarkedIn(line); service != "" {
 				found.unusable[service] = &obstacle{
@@ -113,6 +118,7 @@ func (found *markers) of(service string) ([]marker, *obstacle) {
 		return nil, found.unusable[service]
 	}
 	var places []string
+	// uses counts the markers for each of the four amounts, of which there may be only one. A marker of a block counts for all four.
 	uses := map[string]int{}
 	for _, m := range own {
 		places = append(places, m.String())
@@ -126,7 +132,7 @@ func (found *markers) of(service string) ([]marker, *obstacle) {
 		return nil, &obstacle{why: "it has markers in " + listSome(places), remedy: "keep only the right one, or pass its directory to --write"}
 	}
 	for _, m := range own {
-		if m.source.isSigned() {
+		if m.source.isSigned() { // SOPS would refuse the file after an edit.
 			return nil, signedObstacle(m.source)
 		}
 		if i := slices.IndexFunc(found.all, func(other marker) bool { return other.value == m.value && other.service != service }); i >= 0 {
@@ -150,8 +156,9 @@ func (found *markers) maps() map[*yaml.Node]string {
 	return services
 }
 
-// markers returns the markers of a file. One marks the block on its own line or else on the next one that is not a comment. That
-// line may also have the block's requests or limits, if those come first.
+// markers returns the markers of a file. A marker at the end of a line marks the block or the amount on that line. A marker on a line of
+// its own marks that on the next line that is not a comment. For a block, that line may be "resources:" or its first key, if that is
+// "requests:" or "limits:".
 func (s *source) markers() (markers []marker) {
 	blocks := map[int][]marker{}
 	for _, document := range s.Documents {
@@ -186,7 +193,9 @@ func (m marker) at(candidates []marker) marker {
 		return found
 	}
 	keys := found.block
-	if meaningOf(found.mapping, "value") != "value" { // It is a parameter, or an operation of a JSON patch.
+	// In a Helm parameter or an operation of a JSON patch, the key is always "value". The field name or path beside it says which amount
+	// that is.
+	if meaningOf(found.mapping, "value") != "value" {
 		keys = path{yamledit.Text(found.mapping, "name") + yamledit.Text(found.mapping, "path")}
 	}
 	_, comment, _ := strings.Cut(m.source.Line(m.line), m.service)
@@ -196,8 +205,9 @@ func (m marker) at(candidates []marker) marker {
 	return found
 }
 
-// addBlocks adds the blocks and amounts below a node that a marker may stand for, by their lines. A string may contain YAML, as an inline
-// patch does. depth is the number of such strings around the document.
+// addBlocks finds all blocks and amounts below a node that could be marked. It adds each to blocks, under its line number, as a marker
+// without a service. at is the path of n in the document. A string may contain YAML, as an inline patch does, and depth is the number of
+// such strings around the document.
 func (s *source) addBlocks(blocks map[int][]marker, document, n *yaml.Node, at path, depth int) {
 	for _, inner := range s.documentsIn(n, depth) {
 		s.addBlocks(blocks, inner, inner, nil, depth+1)
@@ -208,7 +218,7 @@ func (s *source) addBlocks(blocks map[int][]marker, document, n *yaml.Node, at p
 			continue
 		}
 		if i%2 == 0 {
-			continue
+			continue // The content of a map alternates between keys and values.
 		}
 		key := n.Content[i-1]
 		s.addBlocks(blocks, document, value, append(at, key.Value), depth)
@@ -267,7 +277,8 @@ func (m marker) editSetFor(e Entry, options updateOptions) (editSet, *obstacle) 
 	return result, nil
 }
 
-// editFor returns the edit of a write, which is in the marker's document.
+// editFor returns the edit that sets one value in the marker's document, and false if the document has no place for it. tree is the decoded
+// document.
 func (m marker) editFor(tree any, w write) (edit, bool) {
 	n, at := m.document, path(nil)
 	for n != nil && n.Kind == yaml.SequenceNode { // A JSON patch is a list.
@@ -290,8 +301,9 @@ func (m marker) check(e edit, hasPlace bool) error {
 	return e.check()
 }
 
-// destinationsOf returns the blocks of deployed objects that get an amount from the marked places. hasSites is false if the trace knows no
-// amount in those places, as when the block is empty.
+// destinationsOf returns the blocks of deployed objects that get an amount from the marked places. It uses the trace, which has a site for
+// each amount in a file, with the destinations at which that amount arrives in rendered objects. hasSites is false if the marked places
+// have no such amount, as when the block is empty.
 func (f *editFinder) destinationsOf(marked []marker) (blocks []destination, hasSites bool) {
 	for _, s := range f.sites {
 		if !slices.ContainsFunc(marked, func(m marker) bool { return s.block == m.value || (s.mapping == m.mapping && s.value() == m.value) }) {
@@ -299,7 +311,7 @@ func (f *editFinder) destinationsOf(marked []marker) (blocks []destination, hasS
 		}
 		hasSites = true
 		for _, dest := range s.destinations {
-			dest.path = dest.path.parent(2)
+			dest.path = dest.path.parent(2) // from the amount, such as requests.cpu, up to its block
 			isKnown := slices.ContainsFunc(blocks, func(known destination) bool {
 				return known.object == dest.object && slices.Equal(known.path, dest.path)
 			})

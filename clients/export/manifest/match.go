@@ -17,6 +17,10 @@ import (
 // Deployment shop/web, that may be the Deployment itself, an operator's custom resource, or the values of a Helm release whose chart is not
 // in the repository. A service gets a match only if there is a single candidate, and no other service seems to use the same block. A
 // "block" is the map with the requests and limits.
+//
+// A service is one container of a workload, and an Entry is the size to export for it. Its "amounts" are its requests and limits. The Root
+// of an object is the deployment of a directory or a file that has produced it. An object IsIncluded if it is from a Kustomize base, and is
+// probably not deployed as it is there. An obstacle tells the user why a size is not written.
 
 // match is a rendered object that may be the workload of a service, and the block in it that has the size.
 type match struct {
@@ -37,16 +41,16 @@ type matcher struct {
 	*Placer
 	ctx        context.Context
 	repository *gitops.Repository
-	past       map[string][]kube.Resources // by service
+	past       map[string][]kube.Resources // the earlier sizes of each service, as far as they were asked for
 	selected   map[location]bool           // where the selected services run
 	rendering  *gitops.Rendering
 
 	byName    map[objectName][]*gitops.Object
-	byGroup   map[objectName][]*gitops.Object // the same objects, with their API group in place of their kind
-	resources map[string][]*gitops.Object     // of operators, by namespace
-	releases  map[string][]*gitops.Object     // by namespace
-	patches   map[*gitops.Root][]*gitops.Object
-	blocks    map[*gitops.Object][]path // of releases
+	byGroup   map[objectName][]*gitops.Object   // the same objects, with their API group in place of their kind
+	resources map[string][]*gitops.Object       // the custom resources of operators, by namespace
+	releases  map[string][]*gitops.Object       // the Helm releases that are not rendered, by namespace
+	patches   map[*gitops.Root][]*gitops.Object // the patches that select objects outside the repository by a pattern
+	blocks    map[*gitops.Object][]path         // the blocks in the values of each release, once they were asked for
 
 	limitRanges map[string][]*gitops.Object // by namespace
 }
@@ -62,7 +66,7 @@ func newMatcher(ctx context.Context, p *Placer, repository *gitops.Repository, r
 	}
 	for _, o := range rendering.Objects {
 		switch {
-		case isRendered(o): // The objects that its chart has made are matched instead.
+		case isRendered(o): // It is a Helm release whose chart is rendered. The objects of that chart are matched instead.
 		case o.Release != nil:
 			m.releases[o.Namespace] = append(m.releases[o.Namespace], o)
 		case o.Patch != nil && !o.Patch.IsExact:
@@ -82,6 +86,7 @@ func newMatcher(ctx context.Context, p *Placer, repository *gitops.Repository, r
 	return m
 }
 
+// kindOf returns the description of an operator's custom resource, or nil if the object is none that Tidemark knows.
 func (m *matcher) kindOf(o *gitops.Object) *operator.Kind {
 	return operator.Describes(m.Operators, o.APIVersion, o.Kind)
 }
@@ -102,11 +107,11 @@ func (m *matcher) candidates(e Entry) (found []match) {
 	for _, o := range inNamespace(m.resources, w.GetNamespace()) {
 		found = append(found, m.inResource(e, o)...)
 	}
-	// A patch without amounts leaves them to the chart that it is for.
+	// Drop the objects without the container. Also drop a patch without amounts, which leaves them to the chart that it is for.
 	found = slices.DeleteFunc(found, func(c match) bool {
 		return c.block == nil || (c.object.Patch != nil && !hasAmounts(c.block.in(c.object.Tree)))
 	})
-	found = slices.DeleteFunc(found, func(c match) bool { return m.isCopy(e, c.object) })
+	found = slices.DeleteFunc(found, func(c match) bool { return m.isCopy(e, c.object) }) // an example, or saved output of Helm or kubectl
 	for i, c := range found {
 		if c.object.MadeBy != nil {
 			found[i].isLabelled, _ = compareLabels(e, c.object.MadeBy)
@@ -115,6 +120,7 @@ func (m *matcher) candidates(e Entry) (found []match) {
 	return append(found, m.releasesOf(e)...)
 }
 
+// inNamespace returns the objects of a namespace, and those whose manifests name none.
 func inNamespace(objects map[string][]*gitops.Object, namespace string) []*gitops.Object {
 	if namespace == "" {
 		return objects[""]
@@ -122,7 +128,8 @@ func inNamespace(objects map[string][]*gitops.Object, namespace string) []*gitop
 	return slices.Concat(objects[namespace], objects[""])
 }
 
-// inResource returns the blocks of a service in an operator's resource, or in the Deployment from which that takes its template.
+// inResource returns the blocks of a service in an operator's custom resource. Some resources take their pod template from another object,
+// such as a Deployment. The blocks are then in that object.
 func (m *matcher) inResource(e Entry, o *gitops.Object) (found []match) {
 	kind, holders := m.kindOf(o), []*gitops.Object{o}
 	if templateKind, name := kind.TemplateRef(o.Tree); name != "" {
@@ -160,7 +167,7 @@ func prefer[T any](items []T, meets func(T) bool) []T {
 }
 
 // sharesOnlyItsName reports whether a candidate is a release that has nothing in common with the workload but its name. The workload's
-// labels do not name the release, and no block of its values fits.
+// labels do not name the release, no block of its values fits, and none looks like a change of the size that is not deployed yet.
 func (m *matcher) sharesOnlyItsName(e Entry, c match) bool {
 	hasBlock := c.block != nil || len(c.inDoubt) > 0
 	if hasBlock || c.isLabelled {
@@ -180,9 +187,9 @@ func isUnusedPatch(c match) bool {
 func hasLabelsOf(e Entry, o *gitops.Object) bool {
 	for name, value := range gitops.Map(o.Tree, "metadata", "labels") {
 		if strings.HasSuffix(name, "version") || strings.HasSuffix(name, "chart") {
-			continue // The repository may be a release ahead.
+			continue // The repository may have a newer version than the cluster.
 		}
-		if has := e.workload().Label(name); has != "" && has != gitops.Text(value) {
+		if inCluster := e.workload().Label(name); inCluster != "" && inCluster != gitops.Text(value) {
 			return false
 		}
 	}
@@ -194,15 +201,17 @@ func hasLabelsOf(e Entry, o *gitops.Object) bool {
 func (m *matcher) choose(e Entry) []match {
 	all := m.candidates(e)
 	found := m.narrow(e, slices.Clone(all))
-	named, fitting := m.narrowToDirectory(found), m.narrowByAmounts(e, found)
-	both := slices.DeleteFunc(slices.Clone(named), func(c match) bool {
+	inDirectory, fitting := m.narrowToDirectory(found), m.narrowByAmounts(e, found)
+	both := slices.DeleteFunc(slices.Clone(inDirectory), func(c match) bool {
 		return !slices.ContainsFunc(fitting, func(other match) bool { return other.object == c.object && slices.Equal(other.block, c.block) })
 	})
 	if len(both) == 0 {
-		return slices.Concat(named, fitting)
+		return slices.Concat(inDirectory, fitting)
 	}
+	// Candidates that are meant to have the same size, as in two clusters of one environment, become one match. If one match is left, note
+	// the candidates that only the amounts have ruled out, so that the reviewer can be warned.
 	both = m.joinCopies(both, all)
-	for _, c := range named {
+	for _, c := range inDirectory {
 		if len(both) == 1 && c.object != both[0].object && !slices.Contains(both[0].copies, c.object) {
 			both[0].ruledOutByAmounts = append(both[0].ruledOutByAmounts, "the "+c.object.String())
 		}
@@ -247,10 +256,17 @@ type claim struct {
 	block  string
 }
 
-// matchAll finds the block of each chosen service. The fleet has all services, which may be deployed from the same blocks.
+// matchAll finds the block of each chosen service, which is one whose size is to be written. The fleet has all known services. They matter
+// because a block must not be edited for one service if another one is deployed from it too. There are three passes:
+//
+//  1. Find the candidates of the chosen services.
+//  2. For each block in those objects, collect the services of the fleet that seem to be deployed from it. These are the claims.
+//  3. Accept the match of a chosen service if it is the only candidate, and no other service claims its block.
 func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 	result := matching{matches: map[string]match{}, obstacles: map[string]*obstacle{}, claimed: map[gitops.ID][]string{}}
-	narrowed, wanted := map[string][]match{}, map[*gitops.Object]*gitops.Object{} // with the object of which it is a copy, or itself
+	// narrowed has the candidates of each chosen service, and wanted has the objects of those candidates. wanted maps a copy (the same
+	// object in a further cluster or listing) to the object that represents it, and any other object to itself.
+	narrowed, wanted := map[string][]match{}, map[*gitops.Object]*gitops.Object{}
 	result.candidates = narrowed
 	for _, e := range chosen {
 		narrowed[e.GetService()] = m.choose(e)
@@ -267,7 +283,7 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 		if !isChosen {
 			found = m.candidates(e)
 			if !slices.ContainsFunc(found, func(c match) bool { return wanted[c.object] != nil || c.object.IsIncluded }) {
-				continue
+				continue // It can neither share a block with a chosen service, nor show that a base is deployed.
 			}
 			found = m.narrowByAmounts(e, m.narrow(e, found))
 		}
@@ -276,7 +292,8 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 				result.addClaim(c.object, e)
 			}
 			for _, block := range append(slices.Clip(c.inDoubt), c.block) {
-				// With several candidates, the service is presumably deployed from another one. One object may serve it all the same.
+				// A service claims the block only if all its candidates are this object or its copies. If it has another candidate, it is
+				// presumably deployed from that one.
 				o := wanted[c.object]
 				if o != nil && !slices.ContainsFunc(found, func(other match) bool { return wanted[other.object] != o }) {
 					key := claim{o.ID(), block.pointer()}

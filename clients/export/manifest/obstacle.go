@@ -16,6 +16,11 @@ import (
 
 // This file words the obstacles: why the export cannot write the size of a service, and what the owner can do about that. They appear in
 // the text for the pull request. Where a patch would solve the problem, the obstacle includes that patch, ready to paste.
+//
+// A service is one container of a workload, and a "block" is the map with its requests and limits (its "amounts"). A match is a rendered
+// object that may be its manifest. The Root of an object is the deployment of a directory or a file that has produced it, and the Deployer
+// of that root is the object of Flux or Argo CD that deploys it. An object with Release set is a Helm release, whose tree is its values.
+// MadeBy is the release whose chart has rendered an object.
 
 // obstacle is why a service is left out, and the one thing to do about that.
 type obstacle struct {
@@ -23,12 +28,13 @@ type obstacle struct {
 	why, remedy string
 	snippet     string // the YAML that the remedy refers to, if any
 	edit        string // what would be written, if that is known
-	isFinal     bool   // no edit for another service can remove it, so another round is useless
+	isFinal     bool   // no edit for another service can remove it, so the export does not try this service again
 	isMissing   bool   // the repository shows no sign of the service
 }
 
 func (o *obstacle) Error() string { return o.why }
 
+// under sets the heading of the obstacle, and returns the obstacle.
 func (o *obstacle) under(cause string) *obstacle {
 	o.cause = cause
 	return o
@@ -60,6 +66,7 @@ func listSome(names []string) string {
 	return strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
+// notFound returns the obstacle of a service without any candidate. problems are the parts of the repository that cannot be rendered.
 func notFound(e Entry, problems []gitops.Problem) *obstacle {
 	w := e.GetWorkload()
 	o := &obstacle{cause: "the workload was not found", isMissing: true, isFinal: true, remedy: markIt}
@@ -103,16 +110,16 @@ func (m *matcher) ambiguous(found []match) *obstacle {
 	}
 	first, last := found[0].object, found[len(found)-1].object
 	switch {
-	case !slices.ContainsFunc(found, func(c match) bool { return c.object != first }):
+	case !slices.ContainsFunc(found, func(c match) bool { return c.object != first }): // All candidates are in one object.
 		o.why = fmt.Sprintf("the %s has several blocks that may be its own", first)
 		return o
-	case len(m.narrowToDirectory(found)) < len(found):
+	case len(m.narrowToDirectory(found)) < len(found): // The candidates in the directory of --write come first in the list.
 		o.why = fmt.Sprintf("the %s is in the directory, but the %s has the amounts of the cluster", first, last)
 		o.remedy = "check that the server sees the cluster of that directory, and wait until the repository is deployed there"
 		return o
 	case len(environments) == len(found):
 		o.why = "the cluster may be any of the environments " + listSome(environments)
-	case slices.Min(starts) == slices.Max(starts):
+	case slices.Min(starts) == slices.Max(starts): // All start from the same file.
 		o.why = starts[0] + " deploys it several times"
 		hasOtherDeployer := func(c match) bool { return c.object.Root.Deployer != first.Root.Deployer }
 		if d := first.Root.Deployer; d != nil && d.Kind == "Application" && !slices.ContainsFunc(found, hasOtherDeployer) {
@@ -129,6 +136,7 @@ func (m *matcher) ambiguous(found []match) *obstacle {
 	return o
 }
 
+// noBlock returns the obstacle of a service whose Helm release is known, but not which block of the values it gets.
 func noBlock(c match) *obstacle {
 	if len(c.inDoubt) == 0 {
 		return &obstacle{
@@ -144,7 +152,8 @@ func noBlock(c match) *obstacle {
 	return &obstacle{why: fmt.Sprintf("several blocks in the values of the %s fit it: %s", c.object, listSome(names)), remedy: markIt}
 }
 
-// describe names a destination that an edit for the object own would change too: another object, or another place in own.
+// describe names a place that an edit for the object own would change too, because it gets its amount from the same line of a file. That is
+// another object, or another container or value in own.
 func (dest destination) describe(own *gitops.Object) string {
 	block := dest.path.parent(2)
 	switch name := block.parent(1).with("name").text(dest.object.Tree); {
@@ -159,14 +168,20 @@ func (dest destination) describe(own *gitops.Object) string {
 	}
 }
 
-// withOwnPatch returns an obstacle whose remedy is to give an object a size of its own, if possible by a patch that only its root (its own
-// deployment) gets. others are the further places that get the same block, if there are any.
+// withOwnPatch returns an obstacle whose remedy is to give an object a size of its own, if possible by a patch that only its root gets. u
+// has the values to write. others are the further places that get the same block, if there are any.
+//
+// The first cases of the switch are those in which a patch would not help, and they return another remedy. The next three find the place
+// for the patch: the root's kustomization, a Kustomization of Flux, or an Application of Argo CD. The rest of the function builds the
+// patch.
 func withOwnPatch(why string, u *update, o *gitops.Object, others []destination) *obstacle {
 	root := o.Root
+	// If another root reads this root's kustomization, a patch there would reach that root too.
 	isSharedFile := slices.ContainsFunc(others, func(dest destination) bool {
 		return dest.object.Root != root && dest.object.Root.Reads(root.Kustomization)
 	})
 	isSharedInRoot := slices.ContainsFunc(others, func(dest destination) bool { return dest.object.Root == root })
+	// The values of a Flux HelmRelease are patched in that object, below spec.values.
 	target, tree, prefix := o, u.tree, path(nil)
 	if o.Release != nil && o.Release.HelmRelease != nil {
 		target, prefix = o.Release.HelmRelease, path{"spec", "values"}
@@ -207,6 +222,7 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []destination)
 		w.path = prefix.with(w.path...)
 		writes = append(writes, w)
 	}
+	// Kustomize adds the root's prefix and suffix only after its patches, so the patch needs the name without them.
 	name := strings.TrimSuffix(strings.TrimPrefix(target.Name, root.NamePrefix), root.NameSuffix)
 	selector := map[string]any{"kind": target.Kind, "name": name}
 	if group := model.APIGroup(operator.KindOf(target.APIVersion, target.Kind)); group != "" {
@@ -216,14 +232,15 @@ func withOwnPatch(why string, u *update, o *gitops.Object, others []destination)
 		selector["namespace"] = target.Namespace
 	}
 	patch := map[string]any{"target": selector, "patch": encode(patchFor(target, name, tree, writes))}
-	if hasPatches { // Kustomize accepts a second key of that name, and ignores the first.
+	// A second key "patches" would be accepted, but would hide the first. So print only the item for the list that exists.
+	if hasPatches {
 		return &obstacle{why: why, remedy: "add this item to the end of the list patches in " + place, snippet: encode([]any{patch})}
 	}
 	return &obstacle{why: why, remedy: "add this patch to " + place, snippet: encode(map[string]any{"patches": []any{patch}})}
 }
 
-// patchFor returns a strategic merge patch that makes some writes. Kustomize would replace a whole list in a custom resource, so a
-// write in one gets a JSON patch.
+// patchFor returns a patch that sets some values in an object. That is a strategic merge patch, unless a value is in a list of a custom
+// resource. Kustomize would replace that whole list, so the result is a JSON patch then.
 func patchFor(o *gitops.Object, name string, tree any, writes []write) any {
 	_, mergesLists := workloadKinds[operator.KindOf(o.APIVersion, o.Kind)]
 	isInList := func(w write) bool {
@@ -242,6 +259,7 @@ func patchFor(o *gitops.Object, name string, tree any, writes []write) any {
 	var operations []any
 	added := map[string]bool{}
 	for _, w := range writes {
+		// A JSON patch can add only to a map that exists. So go up to the outermost missing key, and add everything below it at once.
 		at := w.path
 		for gitops.Map(at.parent(1).in(tree)) == nil {
 			at = at.parent(1)

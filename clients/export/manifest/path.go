@@ -10,8 +10,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// path leads to a value in a tree, which is decoded YAML as the package gitops has it. A step is the key of a map, or the index of a list.
-// An example is spec, template, spec, containers, 0, resources.
+// path leads to a value in a tree, which is decoded YAML: nested map[string]any and []any. A step is the key of a map, or the index of a
+// list. An example is spec, template, spec, containers, 0, resources.
 type path []string
 
 var pointerEscapes = strings.NewReplacer("~", "~0", "/", "~1")
@@ -25,7 +25,7 @@ func (p path) pointer() string {
 	return text.String()
 }
 
-// String returns the path as people write it for values.
+// String returns the path with dots, as people write it for Helm values.
 func (p path) String() string { return strings.Join(p, ".") }
 
 func (p path) with(steps ...string) path { return slices.Concat(p, steps) }
@@ -76,7 +76,8 @@ func findContainer(tree any, kind, container string) path {
 	return nil
 }
 
-// podSpecOf returns where a kind has the spec of its pods. Most kinds that nobody has described have it where a Deployment does.
+// podSpecOf returns where a kind of workload has the spec of its pods. For an unknown kind it returns the path in a Deployment, which most
+// custom kinds use too.
 func podSpecOf(kind string) path {
 	known, ok := workloadKinds[kind]
 	if !ok {
@@ -85,8 +86,11 @@ func podSpecOf(kind string) path {
 	return strings.Split(known.podSpec, ".")
 }
 
-// findInResource converts a path from the description of an operator into a path in one of its custom resources. It returns nil if the
-// resource lacks that path. Only a last key "resources" may be missing, as adding any other key might switch on a component.
+// findInResource finds the requests and limits in an operator's custom resource. Tidemark's description of the operator says where they
+// are, by a path that selects an item of a list by the value of a key, such as its name. The result has the item's index instead.
+//
+// It returns nil if the resource lacks that path. Only a last key "resources" may be missing, because the export would add the missing
+// keys, and adding any other key might switch on a component.
 func findInResource(tree any, described operator.Path) (found path) {
 	for key, value := range described.Steps() {
 		if value == "" {
@@ -102,7 +106,8 @@ func findInResource(tree any, described operator.Path) (found path) {
 	return found
 }
 
-// podSpecAround returns the path of the pod's spec if a block belongs to a container in one.
+// podSpecAround takes the path of a block, a map with requests and limits. If that has the form <pod spec>, containers, <index>, resources,
+// or the same with initContainers, it returns the path of the pod's spec.
 func podSpecAround(tree any, block path) (podSpec path, ok bool) {
 	if len(block) < 3 || gitops.Items(block.parent(2).in(tree)) == nil {
 		return nil, false

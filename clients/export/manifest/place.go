@@ -21,22 +21,29 @@ import (
 // This file runs the steps that find the edits for `tidemark export --write`; doc.go lists them. A "round" runs all steps on one rendering
 // of the repository, which is the set of objects that it deploys. A "block" is a YAML map with requests and limits, and a "marker" is a
 // comment by which the owner says which block belongs to a service.
+//
+// A service is one container of a workload, and an Entry is the size to export for it. Its "amounts" are its requests and limits. A match
+// is the rendered object and the block that were found for a service. An edit set is one way to edit the files so that this block gets the
+// size. An obstacle tells the user why a size is not written. A "setting" is an option such as -Xmx of a JVM, which may need more memory
+// than is recommended.
 
 // Placer puts sizes into the files of a repository.
 type Placer struct {
-	Operators []*operator.Kind // besides the built-in ones
-	Engines   engines.Set      // nil for the built-in ones
+	Operators []*operator.Kind // descriptions of operators' custom resources, besides the built-in ones
+	Engines   engines.Set      // descriptions of the programs that have settings; nil for the built-in ones
 	// Environment is the name that the repository has for the cluster of the selected services, or "".
 	Environment string
-	// AllAmounts also writes the amounts that stay as they are in the cluster, where a file has others.
+	// AllAmounts also writes an amount that needs no change in the cluster, if the file has a different one. That happens after Tidemark's
+	// agent has resized the pods in place.
 	AllAmounts bool
-	// PastSizes returns the sizes that a service has had. It may be nil. It is called only if the present size is not enough to tell a block.
+	// PastSizes returns the sizes that a service has had. It may be nil. It is called only if the present size is not enough to find the
+	// service's block.
 	PastSizes func(ctx context.Context, service string) []kube.Resources
 }
 
 // Placement is what Place has found. Each chosen service is changed, left out, kept or unchanged.
 type Placement struct {
-	Changed []Change  // the largest changes first, as in the next two
+	Changed []Change  // sorted with the largest changes first, as LeftOut and Kept are
 	LeftOut []LeftOut // should change, but cannot
 	Kept    []LeftOut // are left out too, but no change is due: a setting keeps their memory, or they cannot be judged
 	// Withheld counts the services of which the policy or doubtful data forbid a change.
@@ -45,7 +52,7 @@ type Placement struct {
 	Unchanged int
 	// IsForeign says that the repository shows no sign of any selected service, although some should be written.
 	IsForeign bool
-	// Untracked has the YAML files that were not read, because Git does not track them. Their names are not for a pull request.
+	// Untracked has the YAML files that were not read, because Git does not track them. Their names must not appear in a pull request.
 	Untracked []string
 
 	Files []gitops.Change // sorted
@@ -55,13 +62,13 @@ type Placement struct {
 // Change is what has changed for one service.
 type Change struct {
 	Entry
-	places     []string
-	value      string // the path of its block in the values of a chart that is not rendered, or ""
-	isUnproven bool
-	keepsPods  bool // its workload replaces no pod by itself
-	before     size.Size
-	amounts    [3][]string
-	cautions   []string
+	places     []string    // the edited lines, as file:line
+	value      string      // the path of its block in the values of a chart that is not rendered, or ""
+	isUnproven bool        // no rendering confirms that this container gets the edit
+	keepsPods  bool        // its workload replaces no pod by itself
+	before     size.Size   // the requests that the files had
+	amounts    [3][]string // by resource, what is written, such as "request from 2 to 500m"
+	cautions   []string    // for the reviewer
 }
 
 // LeftOut is a service whose change is not made.
@@ -142,6 +149,10 @@ type round struct {
 	leftOut []LeftOut
 }
 
+// run finds the edits for the chosen services, and returns the files and the rendering with those edits.
+//
+// Services with a marker come first, because their edits need no proof. For the others, it collects the possible edit sets, and the prover
+// keeps the first one of each that changes that service and nothing else.
 func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error) {
 	r.markers = findMarkers(r.repository, r.files)
 	marked := slices.DeleteFunc(slices.Clone(chosen), func(e Entry) bool { return !r.markers.has(e.GetService()) })
@@ -183,6 +194,8 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 			r.leftOut = append(r.leftOut, LeftOut{e, why})
 		}
 	}
+	// Decide which of the services that are left out get another round. Also apply their settings, so that the text does not suggest a size
+	// with too little memory.
 	for i, left := range r.leftOut {
 		if c, ok := matching.matches[left.GetService()]; ok && !left.isFinal {
 			left.isFinal = !finder.mayBeFreed(c, result.after)
@@ -196,8 +209,9 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 	return result, nil
 }
 
-// mayBeFreed reports whether another round may succeed for a match that was left out. That is so if the match shared an amount with other
-// places, and this round has given all of those another value.
+// mayBeFreed reports whether another round may succeed for a match that was left out. That is so if one line of a file (a site) gave an
+// amount both to the match and to other places (its destinations), and this round has given all those others a value of their own. after
+// has the objects as they are rendered with the edits of this round.
 func (f *editFinder) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) bool {
 	hasChanged := func(dest destination) bool {
 		now := after[dest.object.ID()]
@@ -214,9 +228,10 @@ func (f *editFinder) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) boo
 	})
 }
 
-// newEditFinder traces the files of the matches and of the markers (see trace.go), and returns an editFinder that uses that trace.
+// newEditFinder returns an editFinder for the files of the matches and of the markers. It traces those files first, which finds out for
+// each amount in them at which rendered objects it arrives.
 func (r *round) newEditFinder(ctx context.Context, matching matching, fleet, chosen []Entry) (*editFinder, error) {
-	names, roots := map[string]bool{}, map[*gitops.Root]bool{}
+	names, roots := map[string]bool{}, map[*gitops.Root]bool{} // the files to trace, and the roots (deployed directories) seen so far
 	options := traceOptions{isValues: map[string]bool{}}
 	options.withReplicas = slices.ContainsFunc(chosen, func(e Entry) bool { return e.GetSizesReplicas() || e.changesReplicas() })
 	isCopy := map[*gitops.Object]bool{}
@@ -231,7 +246,8 @@ func (r *round) newEditFinder(ctx context.Context, matching matching, fleet, cho
 				options.isValues[name] = true
 			}
 		}
-		if roots[c.object.Root] && c.object.Release == nil { // A release may have values from other roots.
+		// The objects of one root have the same files, except for a Helm release, which may have values from other roots.
+		if roots[c.object.Root] && c.object.Release == nil {
 			continue
 		}
 		roots[c.object.Root] = true
@@ -243,11 +259,13 @@ func (r *round) newEditFinder(ctx context.Context, matching matching, fleet, cho
 		names[m.source.path] = true
 	}
 	traced, err := newTrace(ctx, r.files, slices.Sorted(maps.Keys(names)), options)
+	// undeployed returns the services for which the repository installs nothing. At most it has a chart that they may be from.
 	undeployed := sync.OnceValue(func() []Entry {
 		return slices.DeleteFunc(slices.Clone(fleet), func(e Entry) bool {
 			return slices.ContainsFunc(r.candidates(e), func(c match) bool { return !isAssumed(c.object) })
 		})
 	})
+	// A copy is a matched object in a further cluster or listing. It is meant to change with the match, so that is no unintended change.
 	isDeployed := func(o *gitops.Object) bool { return matching.isDeployed(o) && !isCopy[o] }
 	return &editFinder{
 		trace: traced, repository: r.repository, problems: r.files.rendering.Problems, marked: r.markers.maps(),
@@ -263,6 +281,7 @@ func (r *round) findEditSets(finder *editFinder, matching matching, e Entry) can
 		r.leaveOut(e, matching.obstacles[e.GetService()])
 		return candidate{}
 	}
+	// One edit can serve the match and its copies only if they all get their amounts from the same lines.
 	sites := finder.sitesOf(c.object, c.block)
 	for _, o := range c.copies {
 		if !slices.Equal(sites, finder.sitesOf(o, c.block)) {
@@ -270,9 +289,9 @@ func (r *round) findEditSets(finder *editFinder, matching matching, e Entry) can
 			return candidate{}
 		}
 	}
-	in := r.evidenceIn(c.object, c.block)
-	sized := r.withSetting(e, in)
-	u, sets, why := finder.editSetsFor(sized, c, r.optionsFor(sized, in))
+	settings := r.evidenceIn(c.object, c.block)
+	sized := r.withSetting(e, settings)
+	u, sets, why := finder.editSetsFor(sized, c, r.optionsFor(sized, settings))
 	if len(sets) > 0 {
 		var doubt *obstacle
 		sets, doubt = r.withoutDoubtful(e, c, sets)
@@ -289,7 +308,9 @@ func (r *round) findEditSets(finder *editFinder, matching matching, e Entry) can
 	}
 	switch {
 	case len(sets) > 0:
-	case why != nil && u != nil: // Under AllAmounts, the file may be behind a service that should not change.
+	// An edit is needed but impossible. Under AllAmounts, that may be so although the size in the cluster should not change, and leaveOut
+	// would not count such a service as left out.
+	case why != nil && u != nil:
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
 	case why != nil:
 		r.leaveOut(e, why)
@@ -309,8 +330,8 @@ func (r *round) placeMarked(finder *editFinder, e Entry) []edit {
 	}
 	m := marked[0]
 	destinations, hasSites := finder.destinationsOf(marked)
-	in := evidence{tree: gitops.TreeOf(m.document), block: m.block}
-	sized := r.withSetting(e, in)
+	settings := evidence{tree: gitops.TreeOf(m.document), block: m.block}
+	sized := r.withSetting(e, settings)
 	var (
 		names   []string
 		objects []*gitops.Object
@@ -321,9 +342,9 @@ func (r *round) placeMarked(finder *editFinder, e Entry) []edit {
 	}
 	var set editSet
 	if m.mapping != nil {
-		set, why = editSetForAmounts(marked, sized, r.optionsFor(sized, in))
+		set, why = editSetForAmounts(marked, sized, r.optionsFor(sized, settings))
 	} else {
-		set, why = m.editSetFor(sized, r.optionsFor(sized, in))
+		set, why = m.editSetFor(sized, r.optionsFor(sized, settings))
 	}
 	if why != nil {
 		r.leaveOut(e, why)
@@ -343,16 +364,19 @@ func (r *round) placeMarked(finder *editFinder, e Entry) []edit {
 	if doubt != nil {
 		set.cautions = append(set.cautions, doubt.why)
 	}
+	// The rendering confirms the edit only if exactly one rendered object gets the block, and that has the amounts of the cluster.
 	isShown := len(destinations) == 1 && destinations[0].object.Release == nil
 	set.isUnproven = doubt != nil || !isShown || !r.isConfirmed(e, match{object: destinations[0].object, block: destinations[0].path})
 	r.addChange(set)
 	return set.edits
 }
 
-func (r *round) optionsFor(e Entry, in evidence) updateOptions {
+// optionsFor returns the options for the update of a service. Their needsMemory tells whether an init container has a setting that keeps it
+// from following the service to less memory.
+func (r *round) optionsFor(e Entry, settings evidence) updateOptions {
 	return updateOptions{allAmounts: r.AllAmounts, needsMemory: func(block path) bool {
-		in.block = block
-		kept := r.withSetting(e, in)
+		settings.block = block
+		kept := r.withSetting(e, settings)
 		return !kept.isSettingUnknown && (kept.Requests != e.Requests || kept.Limits != e.Limits)
 	}}
 }
@@ -362,10 +386,13 @@ func (r *round) isInRepository(e Entry) bool {
 }
 
 // leaveOut records that the size of a service cannot be written.
+//
+// A service that needs no change matters too if the agent has resized its pods, because the next rollout would bring back the size in the
+// files. If no such resize is known, the service is only listed as kept, since a resize may be older than the server's history.
 func (r *round) leaveOut(e Entry, why *obstacle) {
-	if e.Change() > 0 || e.GetLastChange() != nil { // Under --all, it would lose the size that an agent has given it.
+	if e.Change() > 0 || e.GetLastChange() != nil {
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
-	} else if e.mayDifferFromManifest() { // The last resize may be older than the history.
+	} else if e.mayDifferFromManifest() {
 		r.Kept = append(r.Kept, LeftOut{e, why})
 	}
 }
@@ -400,7 +427,7 @@ func (r *round) addUnchanged(e Entry, u *update) {
 		}
 		e.Requests.CPUMillis, e.Limits.CPUMillis = e.Unchanged().Requests.CPUMillis, e.Unchanged().Limits.CPUMillis // The files have its CPU.
 		r.Kept = append(r.Kept, LeftOut{e, &obstacle{cause: "a setting keeps the memory", why: u.entry.setting, remedy: remedy}})
-	case len(u.cautions) > 0 && e.changesReplicas():
+	case len(u.cautions) > 0 && e.changesReplicas(): // Only the replicas should change, and the caution says why they cannot be written.
 		r.leftOut = append(r.leftOut, LeftOut{e, &obstacle{why: u.cautions[0], remedy: "change the replicas by hand"}})
 	case e.Change() > 0:
 		r.Unchanged++
@@ -414,7 +441,8 @@ func (r *round) addNotes(u *update) {
 	}
 }
 
-// noteUnknownMarkers names the markers that are at no block, and those that are probably misspelled.
+// noteUnknownMarkers names the markers that are at no block, and those that are probably misspelled. Services are named tenant/name. A
+// marker for an unknown service counts as misspelled only if its tenant is known, because the export may not see the other tenants.
 func (r *round) noteUnknownMarkers(fleet []Entry) {
 	services, tenants := map[string]bool{}, map[string]bool{}
 	for _, e := range fleet {
@@ -457,7 +485,7 @@ func (p *Placement) finish(repository *gitops.Repository, rendering *gitops.Rend
 // obstacles of that workload. missing has the obstacles by the workload's name.
 func nameUnreadable(repository *gitops.Repository, files *sources, missing map[string][]*obstacle) {
 	for _, name := range slices.DeleteFunc(repository.WritableFiles(), repository.IsPartOfChart) {
-		content, _ := files.rendering.Read(name) // The rendering names a file that is too large.
+		content, _ := files.rendering.Read(name) // A file that is too large is already reported as a problem of the rendering.
 		for line := range strings.Lines(string(content)) {
 			value, ok := strings.CutPrefix(strings.TrimSpace(line), "name:")
 			workload := strings.Trim(value, ` "'`)
@@ -465,7 +493,7 @@ func nameUnreadable(repository *gitops.Repository, files *sources, missing map[s
 				continue
 			}
 			_, err := files.parse(name)
-			delete(files.parsed, name)
+			delete(files.parsed, name) // Only the error is needed, so do not keep the parsed file in memory.
 			if err == nil {
 				break
 			}

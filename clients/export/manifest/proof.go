@@ -16,11 +16,14 @@ import (
 // This file proves edits before they are written. An edit of a base, a patch or Helm values may be overridden by something later, or may
 // reach other workloads too. So the repository is rendered with the edits, and each service's edit set has to pass two tests: its object
 // gets the intended requests and limits, and nothing else that is deployed changes (a "side effect").
+//
+// A service is one container of a workload. An edit set is one way to edit the files for it, and its "writes" are the values that its
+// rendered object should have afterwards. An obstacle tells the user why a size is not written.
 
 // prover renders the repository with edits, and compares all deployed objects with those from before.
 type prover struct {
 	original   *gitops.Rendering
-	given      []edit                       // the edits of marked blocks, which need no proof
+	given      []edit                       // the edits of places that the owner has marked with a comment, which need no proof
 	before     map[gitops.ID]*gitops.Object // the objects of a rendering with only the given edits
 	isDeployed func(*gitops.Object) bool
 }
@@ -28,7 +31,7 @@ type prover struct {
 // candidate has the edit sets of one service that have not failed yet, the best first.
 type candidate struct {
 	editSets []editSet
-	why      *obstacle // what is reported if all of them fail; at first, why its amounts cannot be edited in place, or nil
+	why      *obstacle // reported if all of them fail; at first, why the requests and limits cannot be edited where they are, or nil
 }
 
 // failedBy drops the first edit set, which has failed the proof. description says what else it has changed, and is "" if the edit set
@@ -36,13 +39,16 @@ type candidate struct {
 func (c *candidate) failedBy(description string) {
 	failed := c.editSets[0]
 	c.editSets = c.editSets[1:]
+	// Some edit sets are only a fallback, because the requests and limits cannot be edited where they are written: those that add them
+	// elsewhere (moved), and those that set a Helm value which the chart turns out not to read. The original reason helps the user more
+	// than the failure of the fallback does.
 	isUnusedValue := failed.object.MadeBy != nil && description == "" && c.why != nil
 	if failed.moved != "" || isUnusedValue {
-		return // This edit set was only a fallback. Keep the reason why the amounts cannot be edited where they are written.
+		return
 	}
 	why := fmt.Sprintf("an edit of %s %s", failed.places()[0], cmp.Or(description, "would have no effect, as something later overrides it"))
 	c.why = withOwnPatch(why, failed.update, failed.object, nil).under("an edit would change too much or too little")
-	if failed.object.MadeBy != nil {
+	if failed.object.MadeBy != nil { // A Helm chart has rendered the object, so the remedy is in the chart, and not a patch.
 		c.why.remedy, c.why.snippet = "have the chart use that value for this container's size alone; or, to accept the edit, "+markIt, ""
 	}
 }
@@ -103,19 +109,20 @@ func (p *prover) findFailures(ctx context.Context, sets []editSet) (result outco
 	if len(failures) > 0 || len(result.sideEffects) == 0 {
 		return result, failures, nil
 	}
-	if len(sets) == 0 {
+	if len(sets) == 0 { // There are side effects without any edit set.
 		return outcome{}, nil, errors.New("the repository renders differently each time, so no edit can be checked")
 	}
 	failures, err = p.attributeSideEffects(ctx, sets, result.sideEffects)
 	return result, failures, err
 }
 
-// findUnwritable returns the edit sets that cannot be written together with those before them: the reason of each, by its index.
+// findUnwritable finds the edit sets whose edits conflict with others in the same file, as when two change the same value. It returns the
+// reason for each, by its index. If there is a conflict, it adds the edit sets one by one, and the later one of a conflicting pair fails.
 func (p *prover) findUnwritable(sets []editSet) map[int]string {
 	if _, err := applyEdits(p.editsOf(sets)); err == nil {
 		return nil
 	}
-	failed, inFile := map[int]string{}, map[*source][]editSet{}
+	failed, inFile := map[int]string{}, map[*source][]editSet{} // inFile has the accepted edit sets of each file.
 	for i, next := range sets {
 		together := []editSet{next}
 		for s := range next.firstLines() {
@@ -143,14 +150,17 @@ func (p *prover) editsOf(sets []editSet) []edit {
 	return edits
 }
 
+// hasChanged reports whether the map with the service's requests and limits differs at all in the objects of a new rendering.
 func (set editSet) hasChanged(objects map[gitops.ID]*gitops.Object) bool {
 	return !reflect.DeepEqual(set.block.in(objects[set.object.ID()].Tree), set.block.in(set.tree))
 }
 
+// objects returns the object of the edit set, and its copies in further clusters or listings, which have to change with it.
 func (set editSet) objects() []*gitops.Object {
 	return append([]*gitops.Object{set.object}, set.copies...)
 }
 
+// hasEffect reports whether all objects of the edit set have all intended values in a new rendering.
 func (set editSet) hasEffect(objects map[gitops.ID]*gitops.Object) bool {
 	return !slices.ContainsFunc(set.objects(), func(o *gitops.Object) bool {
 		after := objects[o.ID()]
@@ -235,8 +245,8 @@ func whyHelmRefuses(before, after *gitops.Release) string {
 	return ""
 }
 
-// differences returns the JSON pointers of the values that have changed in an object, except for the intended writes. It does not check
-// that those have been made.
+// differences returns the JSON pointers of the values that have changed in an object, except for the intended writes. The pointer "" stands
+// for the whole object. It does not check that the writes have been made.
 func differences(writes []write, before, after *gitops.Object) (pointers []string) {
 	if before.Name != after.Name || before.Namespace != after.Namespace {
 		return []string{""}
@@ -244,21 +254,21 @@ func differences(writes []write, before, after *gitops.Object) (pointers []strin
 	if reflect.DeepEqual(before.Tree, after.Tree) {
 		return nil
 	}
-	had, has := leavesOf(before.Tree), leavesOf(after.Tree)
+	oldLeaves, newLeaves := leavesOf(before.Tree), leavesOf(after.Tree)
 	for _, w := range writes {
 		at := w.path.pointer()
-		if value, ok := has[at]; ok && isSameValue(value, w.value) {
-			delete(had, at)
-			delete(has, at)
+		if value, ok := newLeaves[at]; ok && isSameValue(value, w.value) {
+			delete(oldLeaves, at)
+			delete(newLeaves, at)
 		}
 	}
-	for at, value := range has {
-		if old, ok := had[at]; !ok || !isSameValue(old, value) {
+	for at, value := range newLeaves {
+		if old, ok := oldLeaves[at]; !ok || !isSameValue(old, value) {
 			pointers = append(pointers, at)
 		}
-		delete(had, at)
+		delete(oldLeaves, at)
 	}
-	pointers = slices.AppendSeq(pointers, maps.Keys(had))
+	pointers = slices.AppendSeq(pointers, maps.Keys(oldLeaves))
 	if len(pointers)+len(writes) == 0 {
 		return []string{""} // A map or a list without any scalar has changed.
 	}
@@ -281,13 +291,14 @@ func leavesOf(tree any) map[string]string {
 func (set editSet) firstLines() map[*source]int {
 	first := map[*source]int{}
 	for _, e := range set.edits {
-		if _, ok := first[e.source]; !ok { // The service's own block comes before those of init containers.
+		if _, ok := first[e.source]; !ok { // The edits for the service's own container come before those for init containers.
 			first[e.source] = e.line()
 		}
 	}
 	return first
 }
 
+// places returns the first edited line of each file, as file:line.
 func (set editSet) places() (places []string) {
 	for s, line := range set.firstLines() {
 		places = append(places, s.at(line))

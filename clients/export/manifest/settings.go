@@ -28,6 +28,9 @@ import (
 // The server may not know of the setting. Prometheus does not show a heap or a buffer pool unless the engine has an exporter, and the
 // repository may have a new setting that is not deployed yet. So the manifest is searched in the same way as the Kubernetes source searches
 // a pod. What a setting needs is a "floor": the exported memory stays above it.
+//
+// An Entry is the size to export for one container, and a "block" is the map with that container's requests and limits. A source is a part
+// of Tidemark that reports workloads and their usage to the server.
 
 // evidence is where to look for the settings of a container: the tree of YAML around its block of requests and limits, and what that refers
 // to.
@@ -49,10 +52,11 @@ func (in evidence) dataOf(kind, name string) map[string]any {
 	return in.data(kind, name)
 }
 
-// withSetting returns the entry with the memory that the setting of its engine needs.
+// withSetting returns the entry with the memory that the setting of its engine needs. It changes only an entry that lowers memory.
 func (p *Placer) withSetting(e Entry, in evidence) Entry {
 	written, _ := resourcesAt(in.tree, in.block) // What is not an amount is refused later.
 	written, current := withDefaultRequests(written), e.Unchanged()
+	// The manifest and the cluster may differ. Going below either of them counts as a scale-down.
 	now := sizing.Amount{Request: max(written.MemoryRequest, current.Requests.MemoryBytes), Limit: max(written.MemoryLimit, current.Limits.MemoryBytes)}
 	wanted := sizing.Amount{Request: e.Requests.MemoryBytes, Limit: cmp.Or(e.Limits.MemoryBytes, now.Limit)}
 	if e.keepsMemory || (wanted.Request >= now.Request && wanted.Limit >= now.Limit) {
@@ -65,6 +69,8 @@ func (p *Placer) withSetting(e Entry, in evidence) Entry {
 	}
 	floor, why := settingFloor(e, in, spec, now, wanted)
 	e.isSettingUnknown = floor == (sizing.Amount{}) && why != ""
+	// An unknown setting may need all the memory that there is now. Lowering only the request is still safe, because the engine can use
+	// memory up to the limit, unless the operator refuses a request below the setting.
 	if e.isSettingUnknown && (wanted.Limit < now.Limit || slices.Contains(kind.SettingsInRequest(), e.GetWorkload().GetContainer())) {
 		floor = now
 	}
@@ -74,6 +80,7 @@ func (p *Placer) withSetting(e Entry, in evidence) Entry {
 // settingFloor returns the least request and limit that a setting needs, and why. If it returns a reason but no floor, there seems to be a
 // setting whose value is unknown.
 func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.Amount) (floor sizing.Amount, why string) {
+	// A setting is either a fixed amount, such as -Xmx4g, or follows the limit, such as -XX:MaxRAMPercentage=75.
 	s := spec.Setting(now.Limit)
 	if s.Bytes > 0 && s.Mode != recommender.SettingFollows {
 		need := max(s.Bytes, s.FloorBytes)
@@ -88,13 +95,14 @@ func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.A
 	}
 	switch {
 	case s.Bytes > 0 && now.Limit > 0:
+		// The setting is a share of the limit. If a heap is 50 % of it and 1 GiB is in use, the limit has to be 2 GiB.
 		share := min(1, float64(s.Bytes)/float64(now.Limit))
 		floor.Limit = int64(float64(cmp.Or(e.GetNeed().GetMemoryBytes(), wanted.Request)) / share)
 		if wanted.Request == wanted.Limit { // The pod stays in its QoS class.
 			floor.Request = floor.Limit
 		}
 		return floor, fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the memory in use", s.Name, 100*share)
-	case s.Bytes > 0, s.Mode != "": // It has no maximum, or follows the limit.
+	case s.Bytes > 0, s.Mode != "": // The setting is known, but has no maximum, or follows a limit that does not exist.
 		return sizing.Amount{}, ""
 	case s.Name == "":
 		return sizing.Amount{}, fmt.Sprintf("the repository has %s that looks like the size of a cache or a heap, and Tidemark does not know what that needs",
@@ -104,9 +112,10 @@ func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.A
 	}
 }
 
-// describeOption names the option around a block that looks like a memory setting, the nearest first.
+// describeOption names the option around a block that looks like a memory setting, for a message. It searches from the container outwards,
+// also in the ConfigMaps that a value names, and takes the first hit.
 func (in evidence) describeOption() string {
-	var option, key string
+	var option, key string // option is the text to show, and key is what to search for in the files.
 	find := func(name, value string) {
 		if option != "" {
 			return
@@ -137,7 +146,8 @@ func (in evidence) describeOption() string {
 	return text
 }
 
-// locate returns the first line with a text in the files of an object, or "". Those of its own root come first.
+// locate returns the first place at which the files of an object contain a text, as file:line, or "". It searches the files that the
+// object's own deployment (its root) reads before the others.
 func (m *matcher) locate(o *gitops.Object, text string) string {
 	for _, name := range slices.Concat(prefer(o.Files(), o.Root.Reads), o.Files()) {
 		content, _ := m.rendering.Read(name) // What cannot be read has no line.
@@ -161,12 +171,12 @@ func isStated(e Entry, in evidence) bool {
 	return false
 }
 
-// withFloor returns the entry with its memory raised to a floor. A floor only limits a scale-down, so it never raises memory above now,
-// which are the present amounts.
+// withFloor returns the entry with its memory raised to a floor. A floor only limits a scale-down, so it never raises memory above the
+// present request and limit, which are in now. If hardly any scale-down is left, memory stays as it is.
 func (e Entry) withFloor(floor, now sizing.Amount, why string) Entry {
 	const (
-		step         = 64 << 20
-		leastWorthIt = 0.1 // A smaller scale-down is not worth a rollout.
+		step         = 64 << 20 // A floor is rounded up to a multiple of this.
+		leastWorthIt = 0.1      // A smaller scale-down is not worth a rollout.
 	)
 	atLeast := func(amount, floor, now int64) int64 { return max(amount, min((floor+step-1)/step*step, now)) }
 	request, limit := atLeast(e.Requests.MemoryBytes, floor.Request, now.Request), e.Limits.MemoryBytes
@@ -189,9 +199,9 @@ func (e Entry) withFloor(floor, now sizing.Amount, why string) Entry {
 // engineOf returns the engine that is configured around a block, or nil. kind describes the tree if that is an operator's resource, and is
 // nil otherwise.
 func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Spec {
-	set := p.Engines
-	if set == nil {
-		set = engines.BuiltIn()
+	known := p.Engines
+	if known == nil {
+		known = engines.BuiltIn()
 	}
 	var (
 		pod       corev1.PodSpec
@@ -200,14 +210,15 @@ func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Sp
 	if podSpec, ok := podSpecAround(in.tree, in.block); ok {
 		decode(podSpec.in(in.tree), &pod)
 		decode(in.block.parent(1).in(in.tree), &container)
-		for _, from := range container.EnvFrom { // The source may read no Secret, but the repository shows those that are not encrypted.
+		// In the cluster, Tidemark may not read Secrets. But the repository shows those that are not encrypted, so search them too.
+		for _, from := range container.EnvFrom {
 			if from.SecretRef != nil {
 				secret := evidence{related: []any{in.dataOf("Secret", from.SecretRef.Name)}}
-				container.Env = append(container.Env, variablesAround(set, secret, e)...)
+				container.Env = append(container.Env, variablesAround(known, secret, e)...)
 			}
 		}
 	} else {
-		container.Env = variablesAround(set, in, e)
+		container.Env = variablesAround(known, in, e)
 	}
 	if kind != nil {
 		for name, value := range kind.Settings(gitops.WithStrings(in.tree))[e.GetWorkload().GetContainer()] {
@@ -215,7 +226,7 @@ func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Sp
 		}
 	}
 	hasData := model.PodsOf(e.GetWorkload()).Stateful || labelname.IsStateful(e.GetLabels())
-	return set.Match(set.Read(&pod, []*corev1.Container{&container})[0], hasData, func(name string) (*engines.ConfigMap, bool) {
+	return known.Match(known.Read(&pod, []*corev1.Container{&container})[0], hasData, func(name string) (*engines.ConfigMap, bool) {
 		entries := in.dataOf("ConfigMap", name)
 		if entries == nil {
 			return nil, false
@@ -224,7 +235,7 @@ func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Sp
 		for key, value := range entries {
 			data[key] = gitops.Text(value)
 		}
-		return set.ReadConfigMap(data, nil), false
+		return known.ReadConfigMap(data, nil), false
 	}, nil)
 }
 
@@ -243,6 +254,7 @@ var engineFields = []string{
 	"configMap", "secret", "secretName", "projected", "sources", "serviceAccountToken", "items",
 }
 
+// withoutOthers returns a copy of a tree with only the keys in engineFields.
 func withoutOthers(tree any) any {
 	if fields := gitops.Map(tree); fields != nil {
 		kept := map[string]any{}
@@ -262,8 +274,11 @@ func withoutOthers(tree any) any {
 	return tree
 }
 
-// variablesAround returns the values around a block that show signs of an engine, as if they were variables of its container. That is
-// for Helm values and custom resources, which have no pod. Parts that have a block of their own are about another container.
+// variablesAround returns the values around a block that show signs of an engine, as if they were environment variables of its container.
+// That is for Helm values and custom resources, which have no pod spec to search.
+//
+// It goes from the block up to the top of the tree, and reads the other keys at each level. It skips the parts that have a block of their
+// own, because those are about another container.
 func variablesAround(set engines.Set, in evidence, e Entry) (variables []corev1.EnvVar) {
 	const longestValue, mostValues = 64 << 10, 20_000
 	read := 0
@@ -283,6 +298,7 @@ func variablesAround(set engines.Set, in evidence, e Entry) (variables []corev1.
 	}
 	for depth := len(in.block); depth >= 0; depth-- {
 		level := gitops.Map(in.block[:depth].in(in.tree))
+		// Further up, the settings belong to another container if this one is a sidecar, or if that level has resources of its own.
 		if depth < len(in.block)-1 && (e.isSidecar() || hasAmounts(level["resources"])) {
 			break
 		}
@@ -299,7 +315,8 @@ func variablesAround(set engines.Set, in evidence, e Entry) (variables []corev1.
 	return variables
 }
 
-// eachValue calls add for each scalar in the value of a key. A list of words is one value, as an option and its amount may be two items.
+// eachValue calls add for each scalar in the value of a key. A list of words is one value, as an option and its amount may be two items. A
+// map with a name and a value, such as an environment variable, is one value too.
 func eachValue(key string, tree any, add func(name, value string)) {
 	walk(tree, path{key}, func(at path, value any) bool {
 		var words []string

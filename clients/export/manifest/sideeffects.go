@@ -9,8 +9,9 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/gitops"
 )
 
-// The proof renders the repository with the edits of all services at once. If that also changes something that should have stayed as it is,
-// this file finds out which service's edits have caused that side effect.
+// Before an export writes anything, the prover renders the repository with the edits for all services at once. A service is one container
+// of a workload, and its edits are an "edit set". If the rendering also changes something that should have stayed as it is, this file finds
+// out which edit set has caused that side effect.
 //
 // It renders the repository a few more times, each time with a subset of the edit sets. An edit set is cleared of a side effect if it was
 // part of a rendering without that side effect. The edit sets are numbered, and each bit of the numbers gives two subsets: the edit sets
@@ -46,9 +47,11 @@ type subsetResult struct {
 
 // attributeSideEffects returns the edit sets that cause side effects: a description of what each does wrong, by its index. It returns at
 // least one.
+//
+// It chooses the suspects, renders subsets of them, and then blames for each side effect the suspects that no subset has cleared.
 func (p *prover) attributeSideEffects(ctx context.Context, sets []editSet, sideEffects map[sideEffectKey]sideEffect) (map[int]string, error) {
-	q := &sideEffectSearch{prover: p, editSets: sets, sideEffects: sideEffects}
-	isAffected, inRoot := map[string]bool{}, map[string][]int{}
+	search := &sideEffectSearch{prover: p, editSets: sets, sideEffects: sideEffects}
+	isAffected, inRoot := map[string]bool{}, map[string][]int{} // the roots with side effects, and the edit sets in each of those
 	for key := range sideEffects {
 		isAffected[key.object.Root()] = true
 	}
@@ -62,38 +65,40 @@ func (p *prover) attributeSideEffects(ctx context.Context, sets []editSet, sideE
 		}
 	}
 	// Render with only the edit sets of the other roots. If that shows a side effect, any edit set may be the cause.
-	if err := q.try(ctx, func(i int) bool { return !isAffected[sets[i].object.ID().Root()] }); err != nil {
+	if err := search.try(ctx, func(i int) bool { return !isAffected[sets[i].object.ID().Root()] }); err != nil {
 		return nil, err
 	}
 	groups := slices.Collect(maps.Values(inRoot))
-	isFromElsewhere := len(q.results[0].sideEffects) > 0 || len(inRoot) < len(isAffected)
+	// The cause is also elsewhere if a root has a side effect but no edit set.
+	isFromElsewhere := len(search.results[0].sideEffects) > 0 || len(inRoot) < len(isAffected)
 	if isFromElsewhere {
 		groups = [][]int{all}
 	}
-	if err := q.tryParts(ctx, groups); err != nil {
+	if err := search.tryParts(ctx, groups); err != nil {
 		return nil, err
 	}
 	failures := map[int]string{}
-	for key, h := range sideEffects {
+	for key, effect := range sideEffects {
 		suspects := inRoot[key.object.Root()]
 		if isFromElsewhere {
 			suspects = all
 		}
-		for _, i := range q.findCauses(key, suspects) {
-			if failures[i] == "" || h.what > failures[i] { // The order of a map must not decide.
-				failures[i] = h.what
+		for _, i := range search.findCauses(key, suspects) {
+			// Of several descriptions, keep the last in the alphabet, so that the result does not depend on the order of the map.
+			if failures[i] == "" || effect.what > failures[i] {
+				failures[i] = effect.what
 			}
 		}
 	}
 	return failures, nil
 }
 
-// try renders the repository with the edit sets for whose index has returns true, and records the side effects.
-func (q *sideEffectSearch) try(ctx context.Context, has func(index int) bool) error {
+// try renders the repository with the edit sets for whose index includes returns true, and records the side effects.
+func (q *sideEffectSearch) try(ctx context.Context, includes func(index int) bool) error {
 	t := subsetResult{has: make([]bool, len(q.editSets))}
 	var sets []editSet
 	for i, set := range q.editSets {
-		if has(i) {
+		if includes(i) {
 			t.has[i], sets = true, append(sets, set)
 		}
 	}
@@ -103,8 +108,11 @@ func (q *sideEffectSearch) try(ctx context.Context, has func(index int) bool) er
 	return err
 }
 
-// tryParts renders subsets that tell the edit sets of each group apart. A side effect may have several causes, which subsets by bits cannot
-// separate. So if all groups are small, their members are tried one by one.
+// tryParts renders subsets that tell the edit sets of each group apart. Each group numbers its members from 0, and one rendering serves all
+// groups at once.
+//
+// If two edit sets cause the same side effect, subsets by bits cannot single them out. So if all groups are small, their members are tried
+// one by one: part n has member n of each group. Otherwise, part 2b has the members whose bit b is 0, and part 2b+1 has the others.
 func (q *sideEffectSearch) tryParts(ctx context.Context, groups [][]int) error {
 	const mostSingly = 8
 	numbers, largest := map[int]int{}, 0
@@ -131,9 +139,10 @@ func (q *sideEffectSearch) tryParts(ctx context.Context, groups [][]int) error {
 	return nil
 }
 
-// findCauses returns the suspects that no rendering has cleared of a side effect. If all are cleared, it takes several of them together. Of
-// several suspects, those count that edit a file of the affected object, if there are any.
+// findCauses returns the suspects that no rendering has cleared of a side effect. If all are cleared, only several together cause it, and
+// all remain suspects. If several remain, it returns those that edit a file of the affected object, or all if none does.
 func (q *sideEffectSearch) findCauses(key sideEffectKey, suspects []int) []int {
+	// A rendering is clean if it has neither this side effect nor one that affects the whole object and could hide it.
 	clean := slices.DeleteFunc(slices.Clone(q.results), func(t subsetResult) bool {
 		return t.sideEffects[key].object != nil || t.sideEffects[sideEffectKey{object: key.object}].object != nil
 	})

@@ -14,6 +14,8 @@ import (
 
 // This file has the YAML files that an export may edit, and turns a change of a rendered object into a change of such a file. A "write" is
 // a value that the object should have at a path. An "edit" sets one field of one map in a file.
+//
+// An "amount" is one request or limit. An obstacle tells the user why a size is not written.
 
 // source is a file of the repository in which amounts may be edited.
 type source struct {
@@ -79,7 +81,8 @@ func isCommentOrBlank(line string) bool {
 // maxStringDepth bounds the strings within strings that are read as YAML. A patch of Flux that adds a patch with values has three levels.
 const maxStringDepth = 3
 
-// documentsIn returns the documents in a string that may have a patch or values.
+// documentsIn parses a string as YAML if it may hold a patch or Helm values, and returns its documents. It returns nil for any other node.
+// depth is the number of strings that are already around n.
 func (s *source) documentsIn(n *yaml.Node, depth int) []*yaml.Node {
 	const longestWithoutAmounts = 16 << 10 // Dashboards and scripts are long, and parsing them takes time.
 	isStructured := strings.Contains(n.Value, ": ") || strings.Contains(n.Value, ":\n") || strings.Contains(n.Value, `":`)
@@ -115,13 +118,14 @@ func (e edit) line() int {
 	return e.mapping.Line
 }
 
-// editBelow returns the edit that makes a write within a map of a file. That map becomes the part of the rendered tree at the path at. The
-// edit adds the maps that are missing on the way, but the result is false if an item of a list is missing. Items are found by their names,
-// as a patch lists only some of them.
+// editBelow returns the edit that makes a write within a map of a file. tree is the rendered object, and at is the path in it to which that
+// map corresponds. The edit adds the maps that are missing on the way, but the result is false if an item of a list is missing. Items are
+// found by their names, as a patch lists only some of them.
 func editBelow(s *source, mapping *yaml.Node, at path, tree any, w write) (edit, bool) {
 	if !w.path.hasPrefix(at) || mapping.Kind != yaml.MappingNode {
 		return edit{}, false
 	}
+	// Follow the path of the write as far as the file has maps with keys.
 	for len(at) < len(w.path)-1 {
 		next := at.with(w.path[len(at)])
 		child := yamledit.Get(mapping, w.path[len(at)])
@@ -134,6 +138,7 @@ func editBelow(s *source, mapping *yaml.Node, at path, tree any, w write) (edit,
 		}
 		mapping, at = child, next
 	}
+	// Wrap the value in the maps that the file lacks, from the inside out, as in resources: {requests: {cpu: 1}}.
 	field := yamledit.Field{Key: w.path[len(w.path)-1], Value: w.value, IsNumber: w.isNumber}
 	for above := w.path.parent(1); len(above) > len(at); above = above.parent(1) {
 		if gitops.Items(above.in(tree)) != nil {
@@ -192,7 +197,7 @@ func applyEdits(edits []edit) (map[string][]byte, error) {
 	return files, nil
 }
 
-// withField returns a copy of some fields, merged with another.
+// withField returns a copy of fields with one more field. If its key is there already, the inner fields of both are merged.
 func withField(fields []yamledit.Field, added yamledit.Field) []yamledit.Field {
 	fields = slices.Clone(fields)
 	i := slices.IndexFunc(fields, func(f yamledit.Field) bool { return f.Key == added.Key })

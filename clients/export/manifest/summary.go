@@ -14,8 +14,12 @@ import (
 )
 
 // This file has the beginning of the text for a pull request: what a reviewer needs to decide on a merge.
+//
+// A Placement is the result of an export, and a Change is what it writes for one service, which is one container of a workload.
+// Change.amounts describes the written values of each resource, and is empty for a resource that stays. asText escapes a text for Markdown.
 
-// count returns the first sentence of the text, which counts the changed services and those that are left out.
+// count returns the first sentence of the text, which counts the changed services and those that are left out. The verb is "changed" or
+// "would change".
 func (p *Placement) count(verb string) string {
 	text := fmt.Sprintf("%s %s in %s, and left out %d", verb, phrase.Count(len(p.Changed), "service"), phrase.Count(len(p.Files), "file"), len(p.LeftOut)+len(p.Kept))
 	if p.Unchanged > 0 {
@@ -38,7 +42,7 @@ func (p *Placement) summary() []string {
 
 // requests returns the request that the files had, and the one that they get. For replicas, it returns their number.
 func (c Change) requests(r size.Resource) (from, to int64) {
-	from = cmp.Or(c.before.Get(r), c.Unchanged().Requests.Get(r))
+	from = cmp.Or(c.before.Get(r), c.Unchanged().Requests.Get(r)) // If the files had none, take the request in the cluster.
 	if len(c.amounts[r]) == 0 {
 		return from, from
 	}
@@ -60,7 +64,8 @@ func weightOf(requests func(size.Resource) (from, to int64)) (weight float64) {
 	return weight
 }
 
-// keepsPods reports whether the workload of a block leaves its pods alone when its template changes, until somebody deletes them.
+// keepsPods reports whether a workload leaves its pods alone when its template changes, until somebody deletes them. tree is its manifest
+// or its Helm values, and block is the path of the requests and limits. Every map on that path is checked, as the layout varies.
 func keepsPods(tree any, block path) bool {
 	for depth := range block {
 		above := block[:depth].in(tree)
@@ -103,7 +108,7 @@ func (p *Placement) describeRestarts() string {
 	workloads := map[string]bool{}
 	var single []string
 	for _, c := range p.Changed {
-		workload, _, _ := strings.Cut(c.GetService(), ":")
+		workload, _, _ := strings.Cut(c.GetService(), ":") // A sidecar is named like its main container's service, plus ":container".
 		if !c.restarts() || workloads[workload] {
 			continue
 		}
@@ -158,10 +163,10 @@ func (c Change) checks() string {
 	if c.isUnproven {
 		checks = append(checks, "unproven")
 	}
-	if len(c.DeepCuts()) > 0 {
+	if len(c.DeepCuts()) > 0 { // A limit falls by more than half.
 		checks = append(checks, "limit under half")
 	}
-	if len(c.cautions) > len(c.DeepCuts()) {
+	if len(c.cautions) > len(c.DeepCuts()) { // The cautions include the deep cuts, so there is a further one.
 		checks = append(checks, "note")
 	}
 	return strings.Join(checks, ", ")

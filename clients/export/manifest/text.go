@@ -13,6 +13,10 @@ import (
 
 // This file writes the text for the pull request of an export, in Markdown. The text has a summary with a table (summary.go), the services
 // that are left out (leftout.go), and the place and the reasons of each change.
+//
+// A Placement is the result of an export, and a Change is what it writes for one service, which is one container of a workload. In a
+// Change, amounts describes the written requests and limits of each resource. setting is a sentence that is set if an option such as -Xmx
+// of a JVM needs more memory than is recommended.
 
 const introduction = "Tidemark has compared what these containers reserve with what they have used. A request is what a container reserves on its " +
 	"node, and a limit is the most that it may use."
@@ -24,8 +28,11 @@ const (
 	leastForLeftOut = 8_000
 )
 
-// Text returns the lines of a text for a pull request, in Markdown that also reads well in a terminal. They may have any characters. The
-// verb is "changed" or "would change". If the text would be too long, the reasons of the changes are the first to go.
+// Text returns the lines of a text for a pull request, in Markdown that also reads well in a terminal. The lines may contain control
+// characters, which the caller has to escape. The verb is "changed" or "would change".
+//
+// The length is shared out in this order: the summary and its table, then up to two thirds of the rest for the services that are left out,
+// and then the reasons of the changes. So those reasons are the first to go if the text would be too long.
 func (p *Placement) Text(verb string) []string {
 	lines, leftOut := []string{p.count(verb), ""}, slices.Concat(p.LeftOut, p.Kept)
 	if len(p.Changed) > 0 {
@@ -104,7 +111,7 @@ func (c Change) items() (items []string) {
 		case r == size.Memory && c.keepsMemory:
 			sentences = []string{"memory stays as it is: " + c.setting}
 		default:
-			sentences = c.holdsOf(r)
+			sentences = c.holdsOf(r) // The resource stays. These say why, if a change of it has to wait.
 		}
 		if len(sentences) == 0 {
 			continue
@@ -123,8 +130,8 @@ func (c Change) items() (items []string) {
 	return items
 }
 
-// describeAmounts says which amounts of a resource are written, and why. Under --all, an amount may be written only because the file has to
-// catch up with the cluster.
+// describeAmounts says which amounts of a resource are written, and why. Under --all, an amount may be written only because the pods have
+// been resized in place, and the file has to catch up with them.
 func (c Change) describeAmounts(r size.Resource) []string {
 	reasons := []string{r.String() + ": " + strings.Join(c.amounts[r], ", ")}
 	if !c.changes(r) && c.setting == "" {
@@ -136,6 +143,8 @@ func (c Change) describeAmounts(r size.Resource) []string {
 	if r == size.Memory && c.setting != "" {
 		reasons = append(reasons, c.setting)
 	}
+	// Partial is set if the policy's max_change allows only a part of the way to the recommended size. If a setting has decided the memory,
+	// that is the reason for the difference instead.
 	if goal := c.GetRecommended(); c.GetPartial() != nil && (r != size.Memory || c.setting == "") {
 		if amount := [...]int64{int64(goal.GetCpuMillis()), goal.GetMemoryBytes(), int64(goal.GetReplicas())}[r]; amount != c.Requests.Get(r) {
 			reasons = append(reasons, "this is one step towards "+r.Format(amount)+", as the policy limits each change")
@@ -153,9 +162,12 @@ func asSentence(text string) string {
 }
 
 var (
+	// spanOrWord matches a word, or a span in backticks together with the characters that touch it.
 	spanOrWord = regexp.MustCompile("\\S*`[^`]+`\\S*|\\S+")
-	plainSpan  = regexp.MustCompile("^\\(?`[^`]+`[).,;:]*$")
-	hasMarkup  = regexp.MustCompile("[`<>\\[\\]*&~\\\\@#$]|://|www\\.|^_|\\W_")
+	// plainSpan matches a span in backticks that has only punctuation around it.
+	plainSpan = regexp.MustCompile("^\\(?`[^`]+`[).,;:]*$")
+	// hasMarkup matches what GitHub may read as formatting, HTML, a link, a mention or a formula.
+	hasMarkup = regexp.MustCompile("[`<>\\[\\]*&~\\\\@#$]|://|www\\.|^_|\\W_")
 )
 
 // asText returns a text that Markdown shows as it is. Names, paths and messages come from other people, so a word that could be a link, an

@@ -25,12 +25,13 @@ import (
 // firstToken is the number that stands for the first amount. It fits a count of replicas, and no real amount is near it.
 const firstToken = 1_900_000_000
 
-// site is an amount in a file.
+// site is an amount in a file: the value of a key in a map.
 type site struct {
 	source  *source
 	mapping *yaml.Node
 	key     string
-	// list and block are the maps that have it as requests or limits. They are nil where the file has only the amount, as in a JSON patch.
+	// For resources: {requests: {cpu: 1}}, list is the map under requests, and block is the map under resources. They are nil where the
+	// file has only the amount, as in a JSON patch.
 	list, block  *yaml.Node
 	destinations []destination
 }
@@ -46,7 +47,8 @@ type document struct {
 	source       *source
 	mapping      *yaml.Node
 	destinations []destination
-	// missingKeys is set for inline values that a deployer does not have yet. They lead from the mapping to where those would be.
+	// missingKeys is set if the mapping is a part of a HelmRelease or an Argo CD Application to which inline values could be added. The
+	// keys lead from the mapping to where those values would be, such as helm.valuesObject.
 	missingKeys path
 }
 
@@ -58,28 +60,29 @@ type destination struct {
 
 // trace says where the parts of rendered objects are written.
 type trace struct {
-	sites     []*site
+	sites     []*site // by token, counted from firstToken
 	documents []*document
-	objects   map[gitops.ID]*gitops.Object // with tokens and tags
-	anchors   map[*yaml.Node]bool          // the sites whose token their aliases repeat
+	objects   map[gitops.ID]*gitops.Object // the objects as they are rendered with tokens and tags
+	anchors   map[*yaml.Node]bool          // the amounts with a YAML anchor; their aliases repeat the token, and get none of their own
 	traceOptions
 }
 
 type traceOptions struct {
-	// withReplicas also traces counts of replicas. A template may loop over those, so it is set only if some are to be written.
+	// withReplicas also traces counts of replicas. A Helm template may loop over such a count, which would be in the billions as a token.
+	// So this is set only if replicas are to be written.
 	withReplicas bool
 	// isValues says which files are values for Helm.
 	isValues map[string]bool
 }
 
-// newTrace traces the amounts in some files.
+// newTrace puts tokens and tags into the named files, renders the repository with them, and records where each one arrives.
 func newTrace(ctx context.Context, files *sources, names []string, options traceOptions) (*trace, error) {
 	t := &trace{objects: map[gitops.ID]*gitops.Object{}, anchors: map[*yaml.Node]bool{}, traceOptions: options}
 	changed := map[string][]byte{}
 	for _, name := range names {
 		s, err := files.parse(name)
 		if err != nil {
-			continue // It is data for a ConfigMap, or has been named as a problem.
+			continue // The file is no YAML: it is data for a ConfigMap, or the rendering already reports it as a problem.
 		}
 		if t.isValues[name] {
 			s.TreatEmptyAsMap()
@@ -88,7 +91,7 @@ func newTrace(ctx context.Context, files *sources, names []string, options trace
 		if text, err := gitops.Encode(copies); err == nil && isChanged {
 			changed[name] = []byte(text)
 		} else {
-			delete(files.parsed, name) // Keeping all CRDs would take much memory.
+			delete(files.parsed, name) // Nothing in it can be edited, and files such as CRDs would take much memory.
 		}
 	}
 	traced, err := files.rendering.With(ctx, changed)
@@ -97,7 +100,8 @@ func newTrace(ctx context.Context, files *sources, names []string, options trace
 	}
 	plain := objectsByID(files.rendering)
 	for _, o := range traced.Objects {
-		if original := plain[o.ID()]; original != nil && original.Kind == o.Kind { // A chart may make other objects from tokens.
+		// A chart may render other objects when it gets tokens for amounts. Ignore those that the real rendering lacks.
+		if original := plain[o.ID()]; original != nil && original.Kind == o.Kind {
 			t.objects[o.ID()] = o
 			t.addDestinations(o.Tree, original)
 		}
@@ -113,6 +117,7 @@ func objectsByID(r *gitops.Rendering) map[gitops.ID]*gitops.Object {
 	return objects
 }
 
+// addDestinations records the place of each token and tag in traced, which is the object o as it is rendered with them.
 func (t *trace) addDestinations(traced any, o *gitops.Object) {
 	walk(traced, nil, func(at path, value any) bool {
 		if s := t.siteOf(value); s != nil {
@@ -131,7 +136,7 @@ func (t *trace) addDestinations(traced any, o *gitops.Object) {
 func (t *trace) siteOf(value any) *site {
 	text := gitops.Text(value)
 	if !strings.HasPrefix(text, "1") {
-		return nil
+		return nil // Every token begins with 1, so most values need no parsing.
 	}
 	number, _ := strconv.ParseFloat(text, 64)
 	if number < firstToken || number >= float64(firstToken+len(t.sites)) {
@@ -189,6 +194,7 @@ func (t *trace) copyDocuments(s *source, documents []*yaml.Node, key string, dep
 			continue
 		}
 		c := (&copier{t, s, depth}).copy(n, "", nil)
+		// A string under one of these keys holds Helm values, whatever it looks like.
 		if key == "values" || key == "values.yaml" || mayBeTagged(s, n, depth) {
 			t.tag(s, n, c, nil)
 			t.tagDeployer(s, n, c)
@@ -199,12 +205,13 @@ func (t *trace) copyDocuments(s *source, documents []*yaml.Node, key string, dep
 	return copies, len(t.sites)+len(t.documents) > before
 }
 
-// mayBeTagged reports whether a document is an object, a patch or values, to which a key can be added without an error.
+// mayBeTagged reports whether a document is an object, a patch or values, to which a key can be added without an error. Kustomize refuses
+// unknown keys in a kustomization.
 func mayBeTagged(s *source, n *yaml.Node, depth int) bool {
 	if depth == 0 {
 		return !gitops.IsKustomization(s.path)
 	}
-	// Any text with a colon is a map to YAML, so a string needs more than that.
+	// The document is inside a string. Any text with a colon is a map to YAML, so require a kind or a nested map or list.
 	return yamledit.Get(n, "kind") != nil || slices.ContainsFunc(n.Content, func(child *yaml.Node) bool { return len(child.Content) > 0 })
 }
 
@@ -225,6 +232,7 @@ func (t *trace) tagDeployer(s *source, original, copied *yaml.Node) {
 	}
 }
 
+// tag adds a new tag to the copy of a map, and records the original as the document for that tag.
 func (t *trace) tag(s *source, original, copied *yaml.Node, missingKeys path) {
 	if original.Kind == yaml.MappingNode {
 		copied.Content = append(copied.Content, textNode(fmt.Sprint(gitops.TagPrefix, len(t.documents))), textNode("here"))
@@ -243,7 +251,8 @@ type copier struct {
 	depth  int
 }
 
-// copy returns a node with its tokens and tags. The node is the value of a key in a parent, or an item of such a value.
+// copy returns a copy of a node with tokens and tags. The node is the value of key in the map parent. For an item of a list, key is the key
+// of that list, and parent is nil.
 func (c *copier) copy(n *yaml.Node, key string, parent *yaml.Node) *yaml.Node {
 	copied := &yaml.Node{Kind: n.Kind, Style: n.Style, Tag: n.Tag, Value: n.Value, Anchor: n.Anchor, Alias: n.Alias}
 	if n.Tag == "!!merge" { // The encoder would write the tag, and not all readers take that.
@@ -270,13 +279,14 @@ func (c *copier) copy(n *yaml.Node, key string, parent *yaml.Node) *yaml.Node {
 	return copied
 }
 
-// copyValue is like copy for the value at an index of a map, whose own key and parent are given.
+// copyValue copies the value at an index in the content of a map, and returns a new token instead if that value is an amount. above is the
+// key of the map, and parent is the map that has that key. For requests: {cpu: 1}, above is "requests".
 func (c *copier) copyValue(mapping *yaml.Node, index int, above string, parent *yaml.Node) *yaml.Node {
 	written, value := mapping.Content[index-1].Value, mapping.Content[index]
 	key := meaningOf(mapping, written)
 	if !mayBeAmount(yamledit.Get(value)) || !c.isKeyOfAmount(key, above) || c.anchors[value.Alias] {
 		if key != written {
-			return c.copy(value, key, nil) // The map is an operation, and no part of the object.
+			return c.copy(value, key, nil) // The map is a JSON patch operation or a Helm parameter, and no part of the object.
 		}
 		return c.copy(value, key, mapping)
 	}
@@ -288,7 +298,7 @@ func (c *copier) copyValue(mapping *yaml.Node, index int, above string, parent *
 	if value.Anchor != "" {
 		token.Anchor, c.anchors[value] = value.Anchor, true
 	}
-	if yamledit.Get(value).ShortTag() != "!!str" { // It keeps its type, as it may also be a label or a count.
+	if yamledit.Get(value).ShortTag() != "!!str" { // A number stays a number, and a string a string, as a label or a count needs its type.
 		token.Tag = "!!int"
 	}
 	c.sites = append(c.sites, s)
@@ -316,7 +326,8 @@ func (t *trace) isKeyOfAmount(key, above string) bool {
 	}
 }
 
-// meaningOf returns the key that a value is for. In an operation of a JSON patch and in a parameter of Helm, that is the end of a path.
+// meaningOf returns the key that a value is for. That is usually the key under which it is written. But in a JSON patch operation such as
+// {op: add, path: /requests/cpu, value: 1}, and in a Helm parameter such as {name: requests.cpu, value: 1}, "value" means "cpu".
 func meaningOf(mapping *yaml.Node, key string) string {
 	if key != "value" {
 		return key

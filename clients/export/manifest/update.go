@@ -17,12 +17,16 @@ import (
 
 // This file compares the size that a service should have with its block, which is the map with its requests and limits in a rendered object
 // or in a marked document. The result is a list of values to write. Which files have to be edited for that is decided in edits.go.
+//
+// A service is one container of a workload. An Entry is its new size, and Entry.Unchanged is the size that its pods have in the cluster.
+// The pods may differ from the block, because Tidemark's agent resizes them in place. An "amount" is one request or limit. Arrays of two or
+// three are indexed by size.Resource: CPU, memory, replicas.
 
 // update is what has to change in an object or a document, so that a service has its size.
 type update struct {
 	entry Entry
 	tree  any
-	block path // of the map with the requests and limits, which may be missing
+	block path // the path in tree of the map with the requests and limits, which may be missing
 
 	before         size.Size // the requests that the block has
 	isBelowCluster bool      // the block has no more memory than the pods
@@ -47,12 +51,15 @@ type notAnAmountError struct{ path path }
 func (e notAnAmountError) Error() string { return e.path.String() + " is not an amount" }
 
 type updateOptions struct {
-	allAmounts bool // see Placer
-	// needsMemory reports whether the container of another block in the tree has a setting that does not fit into the new memory.
+	// allAmounts also writes an amount that needs no change in the cluster, if the block has a different one.
+	allAmounts bool
+	// needsMemory reports whether the container of another block in the tree has a setting, such as -Xmx of a JVM, that does not fit into
+	// the new memory.
 	needsMemory func(block path) bool
 }
 
-// newUpdate compares an entry with a block.
+// newUpdate compares an entry with a block, and returns the values to write. The error is a notAnAmountError, or an *obstacle that tells
+// the user why the size cannot be written.
 func newUpdate(e Entry, tree any, block path, options updateOptions) (*update, error) {
 	u, allAmounts := &update{entry: e, tree: tree, block: block}, options.allAmounts
 	written, err := resourcesAt(tree, block)
@@ -71,7 +78,7 @@ func newUpdate(e Entry, tree any, block path, options updateOptions) (*update, e
 			return nil, err
 		}
 		if changes[r] != (sizing.Amount{}) && written != (kube.Resources{}) && !u.isDue(size.Resource(r), allAmounts) {
-			// The file may be ahead of the cluster.
+			// The file differs from the cluster, but no change is due. Keep it, as it may have an edit that is not deployed yet.
 			u.notes = append(u.notes, fmt.Sprintf("has other amounts of %s in the repository than in the cluster, which stay as no change of them is due", size.Resource(r)))
 			changes[r] = sizing.Amount{}
 		}
@@ -88,14 +95,16 @@ func newUpdate(e Entry, tree any, block path, options updateOptions) (*update, e
 	return u, nil
 }
 
+// hasLessMemory reports whether the memory request and limit in written are at most those in than.
 func hasLessMemory(written, than kube.Resources) bool {
 	return written.MemoryRequest <= than.MemoryRequest && (than.MemoryLimit <= 0 || written.MemoryLimit <= than.MemoryLimit)
 }
 
-// isDue reports whether the amounts of a resource may be written.
+// isDue reports whether the amounts of a resource may be written. They may if the entry changes them. With allAmounts, the file may also
+// catch up with the cluster, unless the server withholds changes of that resource because of the policy or doubtful data.
 func (u *update) isDue(r size.Resource, allAmounts bool) bool {
 	if r == size.Memory && u.entry.keepsMemory {
-		return false
+		return false // A setting such as -Xmx needs the present memory.
 	}
 	if u.entry.changes(r) {
 		return true
@@ -103,7 +112,7 @@ func (u *update) isDue(r size.Resource, allAmounts bool) bool {
 	if !allAmounts {
 		return false
 	}
-	// After a rescue, such as a raise for an OOM kill, the pods have more memory than the file. The file has to catch up even if a
+	// After the agent has raised the memory for an OOM kill, the pods have more than the file. The file has to catch up even if a
 	// scale-down of memory is withheld, or the next release would bring the kills back.
 	isBehind := r == size.Memory && u.isBelowCluster
 	return isBehind || !slices.Contains(u.entry.GetWithheld(), model.ResourceKey(r))
@@ -119,7 +128,8 @@ func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) 
 	request, limit := e.Requests.Get(r), e.Limits.Get(r)
 	getsAll := isEmpty && e.Change() > 0
 	needsLimit := written.Limit > 0 || limit != current.Limits.Get(r) || getsAll
-	isRounded := r == size.Memory && written.Limit == limit+1 // See hasAmountsOf.
+	// An amount such as 1.1Gi is no whole number of bytes. Kubernetes rounds it up and a metric may not, so one byte is no difference.
+	isRounded := r == size.Memory && written.Limit == limit+1
 	if needsLimit && limit != written.Limit && !isRounded {
 		c.Limit = limit
 	}
@@ -128,7 +138,8 @@ func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) 
 		needsRequest = true // Kubernetes takes the limit for a missing request, which would then change with it.
 	}
 	if written.Limit > request && e.GetLastChange() != nil {
-		needsRequest = true // An agent may have lowered the request alone, and the next release would undo that.
+		// The agent may have lowered only the request. If the block has none, the next release would set it to the limit again.
+		needsRequest = true
 	}
 	if needsRequest && request != written.Request {
 		c.Request = request
@@ -160,7 +171,8 @@ func (u *update) checkPodLevel(written kube.Resources, changes [2]sizing.Amount)
 	return nil
 }
 
-// addWrites adds the changes of a block. The init container is "" for the service's own block.
+// addWrites adds a write for each amount in changes that is not 0. initContainer names the init container that the block belongs to, and is
+// "" for the service's own block. Only changes of that block are described in amounts.
 func (u *update) addWrites(block path, changes [2]sizing.Amount, initContainer string) {
 	add := func(name string, r size.Resource, amount int64) {
 		if amount == 0 {
@@ -195,12 +207,12 @@ func (u *update) addInitContainers(declared kube.Resources, changes [2]sizing.Am
 	if podSpec, ok := podSpecAround(u.tree, u.block); ok {
 		inits = podSpec.with("initContainers")
 	}
-	isFollowed := false
+	isFollowed := false // An init container changes with the service.
 	for i, container := range gitops.Items(inits.in(u.tree)) {
 		block := inits.with(strconv.Itoa(i), "resources")
 		own, err := resourcesAt(u.tree, block)
 		if err != nil || gitops.Text(container, "restartPolicy") == "Always" || slices.Equal(block, u.block) {
-			continue
+			continue // With restartPolicy Always it is a sidecar, which is a service of its own.
 		}
 		var followed [2]sizing.Amount
 		for r, follows := range kube.FollowingInit(withDefaultRequests(own), withDefaultRequests(declared)) {
@@ -218,16 +230,20 @@ func (u *update) addInitContainers(declared kube.Resources, changes [2]sizing.Am
 			u.addWrites(block, followed, name)
 		}
 	}
+	// The server counts on an init container that follows, but this tree has none. It may come from a chart, for example.
 	if !isFollowed && model.HasReason(u.entry.Recommendation, reason.InitFollows) {
 		u.cautions = append(u.cautions, "it has an init container of the same size: see that it follows, or its pods reserve no less")
 	}
 }
 
+// withDefaultRequests sets each missing request to its limit, as Kubernetes does.
 func withDefaultRequests(r kube.Resources) kube.Resources {
 	r.CPURequest, r.MemoryRequest = cmp.Or(r.CPURequest, r.CPULimit), cmp.Or(r.MemoryRequest, r.MemoryLimit)
 	return r
 }
 
+// addReplicas adds the write of spec.replicas if the entry changes the replicas. With allAmounts, a count in the file may also catch up
+// with the cluster, if the policy has Tidemark choose the replicas. A variable, or a kind without that field, only gives a caution.
 func (u *update) addReplicas(allAmounts bool) {
 	e := u.entry
 	w := write{path: path{"spec", "replicas"}, value: strconv.FormatInt(e.Requests.Replicas, 10), isNumber: true}

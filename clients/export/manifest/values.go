@@ -16,11 +16,15 @@ import (
 // Such a chart cannot be rendered, so nothing proves which block (a map with requests and limits) a container gets. The values may have
 // both server.resources and worker.resources, for example. A block counts as the service's if the workload is from that release, and if no
 // other block of the release fits as well, by its amounts or by the names of its keys.
+//
+// A service is one container of a workload, and its "amounts" are its requests and limits. An Entry has its new size, and Entry.Unchanged
+// its size in the cluster. A release is a gitops.Object whose Tree is its values. A match is a release with the block that was found.
 
-// releasesOf returns the releases that may have made the workload of a service.
+// releasesOf returns the releases that may have made the workload of a service. A release that the workload's labels name wins. Otherwise
+// those win with the longest name that is a part of the workload's name.
 func (m *matcher) releasesOf(e Entry) (found []match) {
 	if e.isSidecar() && kube.IsInjected(e.GetWorkload().GetContainer()) {
-		return nil
+		return nil // A webhook adds this container, so its size is in no values of the workload's chart.
 	}
 	longest := 0
 	for _, o := range inNamespace(m.releases, e.GetWorkload().GetNamespace()) {
@@ -55,12 +59,14 @@ func compareLabels(e Entry, o *gitops.Object) (isLabelled, isExcluded bool) {
 	if slices.Contains(names, o.Name) || (o.Release.Application != "" && slices.Contains(names, o.Release.Application)) {
 		return true, false
 	}
-	// Operators give these labels values of their own. So does Argo CD for a kustomization, whose releases do not know its name.
+	// The labels have another name. That excludes the release only if Helm has set them, because operators give these labels values of
+	// their own. Argo CD also overwrites them with the name of its Application when it deploys a kustomization, and a release inside that
+	// kustomization does not know this name.
 	isRelabelled := o.Release.HelmRelease == nil && o.Root.Deployer != nil && o.Root.Kustomization != ""
 	return false, isOfHelm(e) && cmp.Or(names[0], names[1]) != "" && !isRelabelled
 }
 
-// nameInCommon returns the length of the release's name if the workload's name has that, and otherwise 0.
+// nameInCommon returns the length of the release's name if the workload's name contains it, and otherwise 0.
 func nameInCommon(e Entry, o *gitops.Object) (length int) {
 	for _, name := range namesOf(o) {
 		if hasWord(e.GetWorkload().GetName(), name) {
@@ -96,7 +102,13 @@ func (m *matcher) blocksOf(o *gitops.Object) []path {
 	return m.blocks[o]
 }
 
-// findBlock sets the block of a service in a release, or else the blocks that are in doubt.
+// findBlock sets c.block to the block of a service in a release. If several blocks fit, it sets c.inDoubt instead. These blocks fit:
+//
+//  1. Those that have the service's present amounts, or else its earlier ones. Of several, those count whose keys name the service best.
+//  2. Those with any amounts under the name of the container, such as containers.web.resources.
+//  3. If there are none so far, the empty blocks whose keys name the service.
+//
+// A single block that fits only by its amounts, under keys about something else, is in doubt if other values are named after the service.
 func (m *matcher) findBlock(e Entry, c *match) {
 	o, names := c.object, namingOf(e, c.object)
 	filter := func(meets func(path) bool) []path {
@@ -112,8 +124,9 @@ func (m *matcher) findBlock(e Entry, c *match) {
 	}
 	fitting := names.best(byAmounts)
 	for _, block := range filter(names.isContainers) {
-		// A chart ignores a key that it does not know. Amounts that the cluster lacks altogether are a sign of that.
 		isNew := !slices.ContainsFunc(fitting, func(other path) bool { return slices.Equal(other, block) })
+		// A chart ignores a key that it does not know. If the block has a limit and the pods have none, for example, the chart probably
+		// does not read it. Such a block must not be chosen, but may still put another one in doubt.
 		mayBeRead := len(fitting) > 0 || !hasUnusedAmounts(e, o, block)
 		if isNew && hasAmounts(block.in(o.Tree)) && mayBeRead {
 			fitting = append(fitting, block)
@@ -156,12 +169,12 @@ func lacksAny(r, others kube.Resources) bool {
 
 // naming compares the keys that lead to a block with the names of a service.
 type naming struct {
-	tree      any
+	tree      any // the values of the release
 	container string
 	isSidecar bool
-	common    []string // the words of the release and the chart
-	workload  []string // the further words of the workload's name
-	own       []string // those, and the further words of the container and the component
+	common    []string // the words in the names of the release and the chart, such as argocd
+	workload  []string // the other words of the workload's name, such as repo and server
+	own       []string // the words in workload, and the other words of the container's name and of the component label
 }
 
 // layoutWords are those that charts use for their structure. They say nothing about which container a block is for.
@@ -225,7 +238,8 @@ func (n naming) mayBeOwnPart(at path) bool {
 	return !n.hasForeignWord(last) && n.hits(last, n.own) > 0
 }
 
-// hits returns how many of some words the keys of a block have.
+// hits counts how many of the given words occur in the keys that lead to a block. A key such as repoServer counts as repo and server, and
+// also as reposerver.
 func (n naming) hits(block path, words []string) (count int) {
 	keys := n.keysOf(block)
 	inKeys := slices.Concat(wordsOf(keys...), wordsOf(strings.ToLower(strings.Join(keys, " "))))
@@ -246,7 +260,8 @@ func (n naming) explains(block path) bool {
 	return !n.hasForeignWord(block) && n.hits(block, n.workload) == len(slices.Compact(slices.Sorted(slices.Values(n.workload))))
 }
 
-// isContainers reports whether the keys of a block name the service, and the key just above the block is the name of its container.
+// isContainers reports whether a block is the container's by its keys: they name the service, and the key just above the block is the name
+// of its container.
 func (n naming) isContainers(block path) bool {
 	keys := n.keysOf(block)
 	return len(keys) > 1 && slices.Equal(wordsOf(keys[len(keys)-2]), wordsOf(n.container)) && n.explains(block)

@@ -12,6 +12,9 @@ import (
 
 // This file computes edits. An Edit is a list of replacements in the original text, so comments, quotes and indentation stay as they are.
 // File.With applies them.
+//
+// As in YAML's specification, a map is in flow style if it is written as {a: 1}, and in block style if it has one key a line. The Content
+// of a yaml.Node for a map alternates between keys and values.
 
 // Field is a key of a map with either a value or further fields. Values are words that need no escapes.
 type Field struct {
@@ -24,12 +27,12 @@ type Field struct {
 
 // Edit sets some fields of one map.
 type Edit struct {
-	changes []change
+	changes []change // the values that should differ afterwards, against which File.With checks the result
 	mapping *yaml.Node
-	splices []splice
+	splices []splice // the replacements in the text
 }
 
-// change is a value that an edit replaces or adds.
+// change is a value that an edit replaces or adds. The keys lead to it from the map of the edit.
 type change struct {
 	keys []string
 	to   string
@@ -39,7 +42,7 @@ type change struct {
 type splice struct {
 	begin, end int
 	text       string
-	indent     int // of the lines that it adds
+	indent     int // the indentation of the lines that it adds, which orders the splices at one place
 }
 
 // NewEdit returns the edit that sets fields of a map, and adds those that are missing. If an alias repeats the map or a value elsewhere,
@@ -69,6 +72,8 @@ type editBuilder struct {
 
 func refuse(n *yaml.Node, why string) error { return fmt.Errorf("line %d %s", n.Line, why) }
 
+// checkOwn returns an error if a node has no text of its own in the file to edit. That is so for an alias. It is also so for YAML inside a
+// quoted or folded string, whose position in the file is unknown.
 func (b *editBuilder) checkOwn(n *yaml.Node) error {
 	if n.Kind == yaml.AliasNode {
 		return refuse(n, "is shared through a YAML anchor, so a change would reach other places too")
@@ -79,6 +84,7 @@ func (b *editBuilder) checkOwn(n *yaml.Node) error {
 	return nil
 }
 
+// setFields sets or adds fields in a map. The keys lead to that map from the map of the edit.
 func (b *editBuilder) setFields(mapping *yaml.Node, keys []string, fields []Field) error {
 	if err := b.checkOwn(mapping); err != nil {
 		return err
@@ -89,7 +95,7 @@ func (b *editBuilder) setFields(mapping *yaml.Node, keys []string, fields []Fiel
 	places := map[string]int{}
 	for i := 0; i < len(mapping.Content); i += 2 {
 		key := mapping.Content[i]
-		if key.Kind != yaml.ScalarNode {
+		if key.Kind != yaml.ScalarNode { // YAML reads {{ .Values.x }} as a map whose key is a map.
 			return refuse(key, "is a template")
 		}
 		if _, ok := places[key.Value]; ok {
@@ -116,7 +122,8 @@ func (b *editBuilder) setFields(mapping *yaml.Node, keys []string, fields []Fiel
 	return b.insert(mapping, missing)
 }
 
-// setField sets the field whose key has an index in the content of a map.
+// setField sets a field whose key exists, at an index in the content of a map. It descends into a nested map, replaces a scalar and keeps
+// its quotes, or fills a value that is null or {}.
 func (b *editBuilder) setField(mapping *yaml.Node, index int, keys []string, field Field) error {
 	key, value := mapping.Content[index], mapping.Content[index+1]
 	if err := b.checkOwn(value); err != nil {
@@ -141,6 +148,7 @@ func (b *editBuilder) setField(mapping *yaml.Node, index int, keys []string, fie
 		b.replace(begin, end, text)
 		return nil
 	}
+	// The value is empty. Remove it with the spaces before it, and put the new one on the same line, or a new map on the lines below.
 	b.noteAdded(keys, []Field{field})
 	begin = len(strings.TrimRight(b.text[:begin], " \t"))
 	if field.Fields == nil || isFlow(mapping) {
@@ -161,7 +169,8 @@ func quoteOf(n *yaml.Node) string {
 	return map[yaml.Style]string{yaml.DoubleQuotedStyle: `"`, yaml.SingleQuotedStyle: "'"}[n.Style]
 }
 
-// extent returns where the text of a value is, if that is a scalar or an empty map on the line of its key.
+// extent returns the offsets of the text of a value, without its anchor. ok is false unless the value is a scalar or an empty map on the
+// line of its key, and the file has it exactly as expected: right after the colon, without a tag, and without escapes.
 func (b *editBuilder) extent(key, value *yaml.Node) (begin, end int, ok bool) {
 	token := quoteOf(value) + value.Value + quoteOf(value)
 	if value.Kind == yaml.MappingNode {
@@ -209,6 +218,7 @@ func (b *editBuilder) insert(mapping *yaml.Node, fields []Field) error {
 		b.addAtEnd(fields)
 		return nil
 	}
+	// Insert before the first key. That needs a line above it, and nothing before the key on its own line, such as the dash of a list item.
 	above := first.Line - 1
 	for above > 0 && strings.HasPrefix(strings.TrimSpace(b.Line(above)), "#") { // The comments stay with their key.
 		above--
@@ -224,7 +234,8 @@ func (b *editBuilder) replace(begin, end int, text string) {
 	b.edit.splices = append(b.edit.splices, splice{begin: begin, end: end, text: text})
 }
 
-// addLines adds fields below a line, with the line break of that one, or of the one before if it has none.
+// addLines adds fields below the line with the number below. The new lines get the same line break as that line, such as \r\n. The last
+// line of a file has none, so the break of the line before it is used then.
 func (b *editBuilder) addLines(below, indent int, fields []Field) {
 	lineBreak := "\n"
 	if next := min(below, len(b.lines)-1); next > 0 {
@@ -234,6 +245,7 @@ func (b *editBuilder) addLines(below, indent int, fields []Field) {
 	b.edit.splices = append(b.edit.splices, splice{at, at, b.blockText(fields, lineBreak+strings.Repeat(" ", indent)), indent})
 }
 
+// noteAdded records the values in new fields as changes of the edit.
 func (b *editBuilder) noteAdded(keys []string, fields []Field) {
 	for _, field := range fields {
 		path := append(slices.Clip(keys), field.Key)

@@ -20,7 +20,8 @@ func (f *File) isEmptyMap(n *yaml.Node) bool {
 	return isOnly && n.Kind == yaml.MappingNode && len(n.Content) == 0
 }
 
-// fill adds the first fields to a map for which isEmptyMap is true.
+// fill adds the first fields to the empty map that is all that the file has. They go between the braces if the file has "{}", and otherwise
+// at the end of the file, below any comments.
 func (b *editBuilder) fill(mapping *yaml.Node, fields []Field) {
 	b.noteAdded(nil, fields)
 	if isFlow(mapping) {
@@ -36,7 +37,7 @@ func (b *editBuilder) addAtEnd(fields []Field) {
 	switch {
 	case b.text == "":
 		b.replace(0, 0, strings.TrimPrefix(b.blockText(fields, "\n"), "\n")+"\n")
-	case b.Line(b.Lines()) == "":
+	case b.Line(b.Lines()) == "": // The file ends with a line break, which has to stay at the end.
 		b.addLines(b.Lines()-1, 0, fields)
 	default:
 		b.addLines(b.Lines(), 0, fields)

@@ -25,14 +25,16 @@ import (
 type File struct {
 	Documents []*yaml.Node // the top node of each document
 
-	bom      string
+	bom      string // the byte-order mark, or ""
 	encoding encoding.Encoding
 	text     string // in UTF-8, without the byte-order mark
 	lines    []line
-	shared   map[*yaml.Node]bool // what an alias repeats
+	shared   map[*yaml.Node]bool // the nodes that an alias repeats
 
-	inner     map[*yaml.Node][]*yaml.Node // the documents in strings, as far as they were asked for
-	misplaced map[*yaml.Node]bool         // the nodes of those whose positions in the file are unknown
+	// A string may itself contain YAML, as an inline patch does. inner has the documents of each string that Inner has parsed.
+	inner map[*yaml.Node][]*yaml.Node
+	// misplaced has the nodes of those documents whose positions in the file are unknown, so that they cannot be edited.
+	misplaced map[*yaml.Node]bool
 }
 
 // line holds the offsets at which a line begins, and at which its line break does.
@@ -58,6 +60,7 @@ func Parse(content []byte) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The decoder replaces invalid UTF-16 without an error. Writing such a text back would change bytes that no edit has touched.
 	if again, _ := f.encoding.NewEncoder().String(f.text); f.bom+again != string(content) {
 		return nil, errors.New("it begins like UTF-16, but is damaged")
 	}
@@ -133,7 +136,7 @@ func Walk(n *yaml.Node, visit func(*yaml.Node)) {
 	}
 }
 
-// Get returns the value that keys lead to through nested maps, or nil. It follows aliases, and takes nil.
+// Get returns the value that keys lead to through nested maps, or nil. It follows aliases, and n may be nil.
 func Get(n *yaml.Node, keys ...string) *yaml.Node {
 	if n != nil && n.Kind == yaml.AliasNode {
 		n = n.Alias
@@ -171,7 +174,7 @@ func (f *File) Lines() int { return len(f.lines) }
 // Line returns a line as it was read, without its line break. The first has the number 1, as in nodes.
 func (f *File) Line(number int) string { return f.text[f.lines[number-1].begin:f.lines[number-1].end] }
 
-// offset returns where a node begins. Its column counts characters.
+// offset returns the byte of the text at which a node begins. The column of a node counts characters, and not bytes.
 func (f *File) offset(n *yaml.Node) int {
 	at := f.lines[min(n.Line, len(f.lines))-1].begin
 	for range n.Column - 1 {
@@ -181,8 +184,8 @@ func (f *File) offset(n *yaml.Node) int {
 	return at
 }
 
-// With returns the file with some edits, which must be of different keys. It reads the result again, and fails unless just the intended
-// values differ.
+// With returns the content of the file after some edits, which come from NewEdit and must be for different keys. Each edit has splices,
+// which replace a range of the text. With parses the result again, and fails unless just the intended values differ.
 func (f *File) With(edits ...Edit) ([]byte, error) {
 	var splices []splice
 	for _, edit := range edits {
@@ -207,8 +210,10 @@ func (f *File) With(edits ...Edit) ([]byte, error) {
 	return []byte(f.bom + encoded), err
 }
 
-// hasOnly reports whether a text differs from the file by some edits, and by nothing else.
+// hasOnly reports whether a text differs from the file by some edits, and by nothing else. It lists all values of the file, applies the
+// intended changes to that list, and compares it with the values of the text.
 func (f *File) hasOnly(edits []Edit, text string) bool {
+	// An edit may be inside a string that contains YAML. So the strings that Inner has parsed are compared by their values, on both sides.
 	opened := map[place]bool{}
 	want, places := flatten(f.Documents, func(n *yaml.Node, at place) []*yaml.Node {
 		opened[at] = f.inner[n] != nil
@@ -218,7 +223,7 @@ func (f *File) hasOnly(edits []Edit, text string) bool {
 		for _, change := range edit.changes {
 			at := places[edit.mapping]
 			for _, key := range change.keys {
-				delete(want, at) // It may have been null or empty.
+				delete(want, at) // A null or an empty map on the way was a value, and now has children instead.
 				at = at.child("." + key)
 			}
 			want[at] = change.to
@@ -229,7 +234,7 @@ func (f *File) hasOnly(edits []Edit, text string) bool {
 		if !opened[at] {
 			return nil
 		}
-		inner, _ := parseDocuments(n.Value) // Without them, the values differ.
+		inner, _ := parseDocuments(n.Value) // After an error, the values differ, and the check fails.
 		return inner
 	})
 	return err == nil && maps.Equal(got, want)

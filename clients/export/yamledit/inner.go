@@ -6,10 +6,12 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// Inner returns the documents in a string, such as a patch or the values of a chart, or nil if the string is not a map or a list in YAML.
+// Inner parses a string of the file as YAML, such as an inline patch or the values of a chart, and returns its documents. It returns nil if
+// the string is not a map or a list in YAML.
 //
-// If the string begins with |, its lines are those of the file. Its nodes then have their positions in the file, and can be edited like
-// any others. The nodes of another string are all at the line of that string, and NewEdit refuses them.
+// If the string is a literal block, which begins with |, each of its lines is a line of the file. Its nodes then get their positions in the
+// file, and can be edited like any others. In a quoted or folded string, the positions are unknown. Its nodes all get the line of the
+// string and are recorded as misplaced, so that NewEdit refuses them.
 func (f *File) Inner(n *yaml.Node) []*yaml.Node {
 	if documents, ok := f.inner[n]; ok || n.Kind != yaml.ScalarNode {
 		return documents
@@ -22,7 +24,7 @@ func (f *File) Inner(n *yaml.Node) []*yaml.Node {
 	indent, hasLines := f.indentOf(n)
 	for _, document := range documents {
 		Walk(document, func(inner *yaml.Node) {
-			if f.shared[n] {
+			if f.shared[n] { // An alias repeats the string, and so everything in it.
 				f.shared[inner] = true
 			}
 			if hasLines {
@@ -37,7 +39,8 @@ func (f *File) Inner(n *yaml.Node) []*yaml.Node {
 	return documents
 }
 
-// indentOf returns by how much the lines of a string are indented in the file, and false if they are not lines of the file.
+// indentOf returns by how much the lines of a string are indented in the file, and false if they are not lines of the file. It compares the
+// first line of the string that is not blank with that line in the file. The string begins on the line below its |.
 func (f *File) indentOf(n *yaml.Node) (indent int, ok bool) {
 	if n.Style&yaml.LiteralStyle == 0 || f.misplaced[n] {
 		return 0, false

@@ -37,7 +37,8 @@ func checkSize(documents []*yaml.Node) error {
 	return nil
 }
 
-// Count returns the number of nodes in some documents, with what their aliases stand for. It stops above the limit for a file.
+// Count returns the number of nodes in some documents, as if each alias were replaced by what it repeats. It stops counting above the limit
+// for a file, and documents that are nested too deeply count as above that limit.
 func Count(documents []*yaml.Node) (nodes int) {
 	var add func(n *yaml.Node, depth int)
 	add = func(n *yaml.Node, depth int) {

@@ -27,13 +27,13 @@ import (
 )
 
 const (
-	heartbeat     = 30 * time.Second
-	minPause      = time.Second // between two reports
-	retryPause    = 3 * time.Second
+	heartbeat     = 30 * time.Second // between two reports while nothing changes
+	minPause      = time.Second      // the least time between two reports
+	retryPause    = 3 * time.Second  // after a report has failed
 	reportTimeout = 10 * time.Second
-	stopTimeout   = time.Second
+	stopTimeout   = time.Second // for the last report, which delays the shutdown
 
-	// The limits of the API.
+	// The server's API limits the number of problems and of warnings in a report, the length of each, and the length of a name.
 	maxTexts      = 20
 	maxTextLength = 1024
 	maxNameLength = 253
@@ -46,17 +46,18 @@ type Monitor struct {
 	registry         *prometheus.Registry
 	ready            atomic.Bool
 	isStandby        atomic.Bool
-	changed          chan struct{}
+	changed          chan struct{} // wakes Run when there is something new to report
 
 	mu                 sync.Mutex
 	problems, warnings map[string]string // by subject
 }
 
-// New returns the monitor of a component. The name should stay the same after a restart, such as "source kubernetes prod".
-// The server infers the kind of component from that name; with For, it need not.
+// New returns the monitor of a component. The name should stay the same after a restart, such as "source kubernetes prod". The server
+// infers the kind of component from that name. Use For to state the kind instead.
 func New(name string) *Monitor { return For(&tidemarkv1.Component{Name: name}) }
 
-// For returns the monitor of a component with the given name, kind and public name.
+// For returns the monitor of a component with the given name, kind and public name. The public name is for texts that other teams may read,
+// and so leaves out the namespaces that the component is limited to.
 func For(identity *tidemarkv1.Component) *Monitor {
 	m := &Monitor{
 		name: phrase.Shorten(identity.GetName(), maxNameLength), publicName: phrase.Shorten(identity.GetPublicName(), maxNameLength), kind: identity.GetKind(),
@@ -84,7 +85,8 @@ func (m *Monitor) Metrics() promauto.Factory {
 	return promauto.With(m.registry)
 }
 
-// RegisterWith adds the component's metrics to the registry of a process that runs several. They get the label component.
+// RegisterWith adds the component's metrics to the registry of a process that runs several components. The label "component" tells their
+// metrics apart.
 func (m *Monitor) RegisterWith(shared prometheus.Registerer) error {
 	return prometheus.WrapRegistererWith(prometheus.Labels{"component": m.name}, shared).Register(m.registry)
 }
@@ -148,6 +150,7 @@ func (m *Monitor) State() *tidemarkv1.Component {
 	return &tidemarkv1.Component{Name: m.name, PublicName: m.publicName, Kind: m.kind, Problems: list(m.problems), Warnings: list(m.warnings)}
 }
 
+// list returns the distinct texts in sorted order. If there are more than maxTexts, the last entry counts those that are left out.
 func list(bySubject map[string]string) []string {
 	texts := slices.Compact(slices.Sorted(maps.Values(bySubject)))
 	if len(texts) > maxTexts {
@@ -208,7 +211,8 @@ func (m *Monitor) Run(ctx context.Context, report Reporter, logger *slog.Logger)
 	_ = report(ctx, &tidemarkv1.Component{Name: m.name, PublicName: m.publicName, Kind: m.kind, Stopped: true}) // the server may be stopping too
 }
 
-// wait returns after the pause, or earlier if the state changes.
+// wait returns after the pause, or earlier if the state changes. A change ends it no sooner than minPause, so that frequent changes do not
+// flood the server.
 func (m *Monitor) wait(ctx context.Context, pause time.Duration) {
 	ctxtime.Sleep(ctx, minPause)
 	select {

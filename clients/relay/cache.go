@@ -18,7 +18,8 @@ import (
 // This file has the informer cache in which the agents for VPA and KEDA keep Kubernetes objects, such as pods and autoscalers. It keeps
 // only the fields that an agent needs, and finds the objects by the workload that they belong to.
 
-// byWorkload is the name of the index by Workload.key.
+// byWorkload is the name of the index that finds objects by the namespace, kind and name of their workload. The index ignores the API
+// group.
 const byWorkload = "workload"
 
 // Client lists and watches a resource in one namespace. L is the type of its lists.
@@ -44,12 +45,14 @@ type Cache[T any] struct {
 	informers map[string]*watch.Informer // by namespace, or one under metav1.NamespaceAll
 }
 
+// entry is what the informer stores in place of an object: the results of Resource.Strip.
 type entry[T any] struct {
 	value    *T
 	workload Workload
 }
 
-// NewCache returns a cache, which is empty until it runs. It reports failing watches as problems, and retries them.
+// NewCache returns a cache, which is empty until it runs. It reports failing watches to the monitor, so that `tidemark status` shows them,
+// and retries them.
 func NewCache[L, O runtime.Object, T any](config Config, resource Resource[O, T], newClient func(namespace string) Client[L]) *Cache[T] {
 	namespaces := config.Namespaces
 	if len(namespaces) == 0 || slices.Contains(namespaces, metav1.NamespaceAll) {
@@ -63,6 +66,7 @@ func NewCache[L, O runtime.Object, T any](config Config, resource Resource[O, T]
 		}
 		c.informers[namespace] = watch.New(watch.Config{
 			Client: watch.Client{Host: config.Cluster.Host, List: list, Watch: client.Watch}, Example: resource.Example,
+			// The remedy ends the message that a user reads if the agent lacks the permission to watch.
 			Subject: subject, Remedy: "grant that, or name other namespaces with --namespace",
 			Strip: watch.KeepValue(resource.strip), Handler: watch.OnChange(resource.notify), Indexers: cache.Indexers{byWorkload: workloadIndex[T]},
 			Report: func(err error) { config.Monitor.SetProblem(subject, err) }, Logger: config.Logger,
@@ -117,7 +121,8 @@ func (c *Cache[T]) Check(namespace string) error {
 	return nil
 }
 
-// Of returns the objects of a workload, in no order.
+// Of returns the objects of a workload, in no order. It leaves out those of a workload that differs only in its API group, such as
+// OpenKruise's StatefulSet of the same name.
 func (c *Cache[T]) Of(w Workload) []*T {
 	isOfOtherGroup := func(object any) bool { return watch.ValueOf[entry[T]](object).workload != w }
 	return valuesOf[T](slices.DeleteFunc(c.find(w), isOfOtherGroup))

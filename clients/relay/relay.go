@@ -36,14 +36,14 @@ const (
 // Config says which cluster a relay works in.
 type Config struct {
 	Cluster     *rest.Config
-	ClusterName string           // see model.MayApply
+	ClusterName string           // keeps the relay from applying recommendations for other clusters; may be empty
 	Namespaces  []string         // default: all
 	Monitor     *monitor.Monitor // may be nil
 	Logger      *slog.Logger
 }
 
-// Workload identifies a workload in the cluster. Its kind is written as operator.KindOf returns it, so a custom kind with a well-known name
-// includes its API group: StatefulSet.apps.kruise.io.
+// Workload identifies a workload in the cluster. A custom kind that has the name of a well-known kind includes its API group, so that the
+// two cannot be confused: StatefulSet.apps.kruise.io.
 type Workload struct{ Namespace, Kind, Name string }
 
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
@@ -62,8 +62,8 @@ func WorkloadOf(r *tidemarkv1.Recommendation) Workload {
 	return Workload{w.GetNamespace(), w.GetKind(), w.GetName()}
 }
 
-// Services holds the latest recommendations for a cluster's workloads. It implements the part of agent.Relay that is not an
-// agent.Controller.
+// Services holds the latest recommendations for a cluster's workloads. A relay embeds it, and so gets the methods Connect, Synced and
+// Latest. The package agent, which receives the recommendations from the server and decides when to apply them, calls those.
 type Services struct {
 	cluster    string
 	namespaces []string
@@ -85,16 +85,17 @@ func (s *Services) Coverage() *tidemarkv1.Coverage {
 	return &tidemarkv1.Coverage{Cluster: s.cluster, Namespaces: s.namespaces, AllNamespaces: len(s.namespaces) == 0}
 }
 
-// Connect implements agent.Relay.
+// Connect implements agent.Relay. It is called once, before anything else, with a function that makes the agent process a service's
+// recommendation again.
 func (s *Services) Connect(recheck func(service string)) { s.recheck = recheck }
 
-// Synced implements agent.Relay.
+// Synced implements agent.Relay. It is called when all current recommendations have arrived.
 func (s *Services) Synced() { s.isSynced.Store(true) }
 
 // HasSynced reports whether all recommendations have been read at least once.
 func (s *Services) HasSynced() bool { return s.isSynced.Load() }
 
-// Latest implements agent.Relay.
+// Latest implements agent.Relay. It returns the stored recommendation of a service, or nil.
 func (s *Services) Latest(service string) *tidemarkv1.Recommendation {
 	item, _ := s.store.Get(service)
 	r, _ := item.(*tidemarkv1.Recommendation)
@@ -121,12 +122,13 @@ func (s *Services) Of(w Workload) ([]*tidemarkv1.Recommendation, error) {
 		return nil, fmt.Errorf("Tidemark has no recommendation for the %s: check that a source reports it, "+
 			"and the agent's --cluster-name, --service, --selector and token", w)
 	}
-	// A source of any cluster can report a workload without the cluster's name. Such a service must not take the workload away from a
-	// service that names this cluster.
+	// A source (a program that sends usage to the server) in any cluster can report a workload without the cluster's name. Such a service
+	// must not take the workload away from a service that names this cluster.
 	isUnnamed := func(r *tidemarkv1.Recommendation) bool { return r.GetWorkload().GetCluster() == "" }
 	if named := slices.DeleteFunc(slices.Clone(found), isUnnamed); len(named) > 0 {
 		found = named
 	}
+	// All recommendations must be for the same main container and its sidecars. Otherwise two services claim to be this workload.
 	main, _ := model.MainService(found[0].GetService(), found[0].GetWorkload())
 	for _, r := range found {
 		if other, _ := model.MainService(r.GetService(), r.GetWorkload()); other != main {
@@ -143,6 +145,7 @@ func (s *Services) Recheck(w Workload) {
 	}
 }
 
+// all returns the recommendations that may be for a workload, sorted by service. Some do not know the workload's API group.
 func (s *Services) all(w Workload) []*tidemarkv1.Recommendation {
 	items, _ := s.store.ByIndex(byWorkload, w.key()) // fails only for an unknown index
 	var found []*tidemarkv1.Recommendation
@@ -169,8 +172,8 @@ func Wait(format string, args ...any) error {
 	return &agent.Error{Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval}
 }
 
-// WaitToStart is like Wait, for a change that has not reduced any resource yet. The server's brake limits how many services are scaled down
-// within an hour. It may let another service go in place of one whose scale-down has not started.
+// WaitToStart is like Wait, for a change that has not reduced any resource yet. The server limits how many services are scaled down within
+// an hour. If it learns that this scale-down has not started, it may scale down another service instead.
 func WaitToStart(r *tidemarkv1.Recommendation, format string, args ...any) error {
 	return &agent.Error{
 		Err: fmt.Errorf(format, args...), Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, RetryAfter: progressInterval,

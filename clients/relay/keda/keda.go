@@ -3,8 +3,8 @@
 //
 // The autoscaler enforces any number that the metric reports. So the metric reports the recommendation's target only for a limited time:
 // from when the agent, which limits the rate of changes, calls Apply, until the workload has the target or the server withdraws it. At all
-// other times the metric reports the workload's present replicas, so that nothing changes. The exception is a number that the autoscaler
-// has set although nobody asked for it (see noticeDrift).
+// other times the metric reports the workload's present replicas, so that nothing changes. There is one exception: if the autoscaler has
+// changed the replicas although nobody asked for that, as it may during a rollout, the metric keeps reporting the earlier number.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package keda
@@ -50,7 +50,7 @@ type Scaler struct {
 	config      Config
 	autoscalers *relay.Cache[autoscaler]
 	replicas    map[string]*relay.Cache[scale] // by kind
-	paused      func() agent.Pause             // set before any call is served
+	paused      func() agent.Pause             // whether the agent is paused; set before any call is served
 
 	mu      sync.Mutex
 	objects map[types.NamespacedName]*autoscaler // by ScaledObject
@@ -72,6 +72,8 @@ type autoscaler struct {
 
 func (a *autoscaler) String() string { return "ScaledObject " + a.object.String() }
 
+// stripAutoscaler returns what the cache keeps of a HorizontalPodAutoscaler, and its workload. It keeps nothing of an autoscaler that lacks
+// Tidemark's metric.
 func stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) (*autoscaler, relay.Workload) {
 	w := relay.TargetOf(o.Namespace, o.Spec.ScaleTargetRef.APIVersion, o.Spec.ScaleTargetRef.Kind, o.Spec.ScaleTargetRef.Name)
 	for _, metric := range o.Spec.Metrics {
@@ -142,12 +144,13 @@ func (s *Scaler) noticeDrift(before, after *scale) {
 		intended = before.spec
 	}
 	for _, r := range recommendations {
+		// A number within a change that Apply has begun was asked for, and is no drift.
 		if begun, ok := s.changes[r.GetService()]; ok && begun.includes(after.spec) {
 			intended = after.spec
 		}
 	}
 	delete(s.drifted, w)
-	a := cmp.Or(s.autoscalers.Of(w)...)
+	a := cmp.Or(s.autoscalers.Of(w)...) // The first autoscaler, or nil.
 	if a == nil {
 		return
 	}
@@ -169,7 +172,8 @@ func changeOf(r *tidemarkv1.Recommendation) change {
 
 func (c change) isEmpty() bool { return c.to == 0 || c.to == c.from }
 
-// within returns as much of the change as an autoscaler allows.
+// within returns as much of the change as an autoscaler allows. The result is empty if the autoscaler's bounds would turn the change into
+// the opposite direction.
 func (c change) within(a *autoscaler) change {
 	if to := min(max(c.to, a.least), a.most); (to > c.from) == (c.to > c.from) {
 		return change{c.from, to}
@@ -215,6 +219,8 @@ func New(config Config) (*Scaler, error) {
 	return s, nil
 }
 
+// autoscalerChanged keeps s.objects up to date, and has the recommendations of the workload processed again, because the autoscaler decides
+// whether this scaler applies them.
 func (s *Scaler) autoscalerChanged(before, after *autoscaler) {
 	if before != nil && after != nil && *before == *after {
 		return
@@ -250,8 +256,8 @@ func (s *Scaler) Run(ctx context.Context, paused func() agent.Pause) error {
 	return s.serve(ctx)
 }
 
-// Observe implements agent.Controller. It returns true if a ScaledObject has a trigger of Tidemark for the service's workload, unless the
-// recommendation changes only CPU or memory.
+// Observe implements agent.Controller. The agent calls it with each new recommendation, and calls Apply only if the result is true. That is
+// so if a ScaledObject has a trigger of Tidemark for the service's workload, unless the recommendation changes only CPU or memory.
 func (s *Scaler) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	isOurs := s.Put(service, r) && len(s.autoscalers.Of(relay.WorkloadOf(r))) > 0
 	s.mu.Lock()
@@ -289,7 +295,7 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 		return nil, relay.Wait("%s: %w", a, err)
 	}
 
-	has, wanted := current.spec, changeOf(r)
+	present, wanted := current.spec, changeOf(r)
 	allowed := wanted.within(a)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -297,27 +303,27 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 	switch {
 	case allowed.isEmpty():
 		return nil, relay.Refuse("%s allows %d to %d replicas, not %d: change its minReplicaCount or maxReplicaCount", a, a.least, a.most, wanted.to)
-	case has == allowed.to:
+	case present == allowed.to:
 		// noticeDrift may not have been called for the new replicas yet. This entry keeps it from taking them for drift.
-		s.changes[r.GetService()] = change{has, has}
+		s.changes[r.GetService()] = change{present, present}
 		delete(s.drifted, w)
-		return &tidemarkv1.Size{Replicas: has}, nil
-	case allowed.to < has && current.mustKeep:
-		return nil, relay.Refuse("%s: %s", w, kube.DescribeKeptVolumes(has, allowed.to))
-	case !allowed.includes(has):
-		return nil, relay.WaitToStart(r, "the %s has %d replicas, but was evaluated with %d", w, has, wanted.from)
+		return &tidemarkv1.Size{Replicas: present}, nil
+	case allowed.to < present && current.mustKeep:
+		return nil, relay.Refuse("%s: %s", w, kube.DescribeKeptVolumes(present, allowed.to))
+	case !allowed.includes(present): // Somebody has scaled the workload since the recommendation was computed.
+		return nil, relay.WaitToStart(r, "the %s has %d replicas, but was evaluated with %d", w, present, wanted.from)
 	case changeOf(s.Latest(r.GetService())) != wanted:
 		return nil, relay.Wait("there is a newer recommendation")
 	}
 	s.changes[r.GetService()] = wanted
 	const waiting = "%s is told %d replicas, and the workload has %d"
-	if has == wanted.from {
-		return nil, relay.WaitToStart(r, waiting, a, allowed.to, has)
+	if present == wanted.from {
+		return nil, relay.WaitToStart(r, waiting, a, allowed.to, present)
 	}
-	return nil, relay.Wait(waiting, a, allowed.to, has)
+	return nil, relay.Wait(waiting, a, allowed.to, present)
 }
 
-// ApplyWithLimits implements agent.Controller.
+// ApplyWithLimits implements agent.Controller. It is Apply, as the scaler changes no limits.
 func (s *Scaler) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	size, err := s.Apply(ctx, r)
 	return size, nil, err
@@ -371,7 +377,8 @@ func (a answer) value() float64 {
 	return float64(a.replicas)
 }
 
-// tolerantReplicas is the smallest number of replicas at which one extra pod is within the autoscaler's default tolerance.
+// tolerantReplicas is the smallest number of replicas at which one extra pod is within the autoscaler's default tolerance. With 9 replicas
+// and 10 pods, the metric is 10 % below the number of pods.
 const tolerantReplicas = 9
 
 // answerFor returns the replicas that the workload of a ScaledObject should have now.
@@ -389,14 +396,14 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 	case !s.HasSynced():
 		return answer{}, errors.New("the agent has not reached the Tidemark server yet")
 	}
-	has, err := s.replicasOf(a)
+	present, err := s.replicasOf(a)
 	recommendations, missing := s.Of(a.workload)
 	if err := cmp.Or(err, missing); err != nil {
 		s.config.Monitor.SetWarning(a.String(), fmt.Errorf("%s: %w", a, err))
 		return answer{}, err
 	}
 	var warning error
-	if a.isTolerant && has.spec >= tolerantReplicas {
+	if a.isTolerant && present.spec >= tolerantReplicas {
 		warning = fmt.Errorf("%s: the tolerance of its autoscaler is not 0, so that ignores changes of up to 10 %% and may keep the extra pods "+
 			"of a rollout: set it as in docs/guides/replicas.md, which takes Kubernetes 1.35", a)
 	}
@@ -404,18 +411,19 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 
 	s.mu.Lock()
 	begun, ok := s.changes[recommendations[0].GetService()]
-	result := answer{replicas: cmp.Or(s.drifted[a.workload], has.spec), hasOtherMetrics: a.hasOtherMetrics}
+	result := answer{replicas: cmp.Or(s.drifted[a.workload], present.spec), hasOtherMetrics: a.hasOtherMetrics}
 	s.mu.Unlock()
-	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.includes(has.spec) && s.paused() == agent.NotPaused {
+	// Report the target of a change that Apply has begun, unless somebody has scaled the workload elsewhere or the agent is paused.
+	if allowed := begun.within(a); ok && !begun.isEmpty() && allowed.includes(present.spec) && s.paused() == agent.NotPaused {
 		result = answer{replicas: allowed.to, isChange: true}
 	}
 	// If a few pods are missing, an autoscaler with a tolerance lowers the replicas to the number of remaining pods, so the missing ones
 	// never come back. Only a metric beyond its tolerance prevents that. The workload may then have too many replicas for a while, which is
 	// the lesser harm.
-	if a.isTolerant && !result.isChange && has.pods < result.replicas {
-		result.replicas = max(result.replicas, has.pods+has.pods/10+1)
+	if a.isTolerant && !result.isChange && present.pods < result.replicas {
+		result.replicas = max(result.replicas, present.pods+present.pods/10+1)
 		return result, nil
 	}
-	result.hasSurplus = a.isTolerant && max(has.spec, has.pods) > result.replicas
+	result.hasSurplus = a.isTolerant && max(present.spec, present.pods) > result.replicas
 	return result, nil
 }

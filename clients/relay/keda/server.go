@@ -36,6 +36,7 @@ type server struct {
 	scaler *Scaler
 }
 
+// serve answers KEDA's calls until ctx ends or the listener fails.
 func (s *Scaler) serve(ctx context.Context) error {
 	grpcServer := grpc.NewServer(grpc.Creds(s.config.Credentials), grpc.MaxRecvMsgSize(maxRequest), grpc.WaitForHandlers(true))
 	externalscaler.RegisterExternalScalerServer(grpcServer, &server{scaler: s})
@@ -47,8 +48,8 @@ func (s *Scaler) serve(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// GetMetricSpec never fails, as KEDA would make the autoscaler without the metric. With a target of 1, the autoscaler sets as many
-// replicas as the metric says.
+// GetMetricSpec describes the metric. It never fails, because after an error KEDA would create the HorizontalPodAutoscaler without the
+// metric. With a target of 1, the autoscaler sets as many replicas as the metric says.
 func (*server) GetMetricSpec(context.Context, *externalscaler.ScaledObjectRef) (*externalscaler.GetMetricSpecResponse, error) {
 	return &externalscaler.GetMetricSpecResponse{
 		MetricSpecs: []*externalscaler.MetricSpec{{MetricName: kube.ReplicasMetric, TargetSize: 1, TargetSizeFloat: 1}},
@@ -73,8 +74,9 @@ func (s *server) IsActive(_ context.Context, ref *externalscaler.ScaledObjectRef
 	return &externalscaler.IsActiveResponse{Result: answer.replicas > 0}, nil
 }
 
-// StreamIsActive sends only changes, because each "active" restarts KEDA's cool-down. While the scaler has no answer, it sends nothing and
-// keeps the stream open. After an error, KEDA would wait up to a minute before it opens another stream.
+// StreamIsActive tells KEDA whether the workload should have any replicas. It sends only changes, because each "active" restarts KEDA's
+// cool-down, the wait before it scales to zero. While the scaler has no answer, it sends nothing and keeps the stream open, because after
+// an error KEDA would wait up to a minute before it opens another stream.
 func (s *server) StreamIsActive(ref *externalscaler.ScaledObjectRef, stream grpc.ServerStreamingServer[externalscaler.IsActiveResponse]) error {
 	ticker := time.NewTicker(streamInterval)
 	defer ticker.Stop()
@@ -114,8 +116,8 @@ func (s *server) answer(ref *externalscaler.ScaledObjectRef) (answer, error) {
 		return answer{}, status.Errorf(codes.Unavailable, "ScaledObject %.320s: %v", object, err)
 	}
 	// The autoscaler takes the highest of its metrics, so reporting the present replicas would keep other triggers from scaling down. With
-	// "observe: zero", the scaler reports 0 while it asks for no change. It does not do so as the only metric, because 0 would then remove
-	// the replicas.
+	// "observe: zero", the scaler reports 0 while it asks for no change. It does not do so if its metric is the autoscaler's only one,
+	// because 0 would then remove the replicas.
 	if observe == "zero" && result.hasOtherMetrics && !result.isChange {
 		return answer{}, nil
 	}
@@ -128,8 +130,8 @@ type TLSFiles struct {
 	ClientCA  string // if set, clients need a certificate that it has signed
 }
 
-// Credentials returns credentials that read the files for each connection, so that they can be renewed. While one is invalid, the
-// last valid ones stay in force and the monitor has a problem.
+// Credentials returns credentials that read the files for each connection, so that they can be renewed. While a file is invalid, the last
+// valid credentials stay in force, and the error is reported to the monitor, which shows it in `tidemark status`.
 func (f TLSFiles) Credentials(m *monitor.Monitor) (credentials.TransportCredentials, error) {
 	files, err := secretfile.NewRenewable(f.read)
 	if err != nil {

@@ -30,7 +30,7 @@ const (
 
 var dimensions = []dimension{cpu, memory}
 
-// amounts is a Size or Limits of the API.
+// amounts is a Size (requests) or Limits of Tidemark's API.
 type amounts interface {
 	GetCpuMillis() int32
 	GetMemoryBytes() int64
@@ -50,7 +50,7 @@ func (d dimension) request(r kube.Resources) int64 {
 	return r.MemoryRequest
 }
 
-// in returns the amount in a list, or 0. One that is absurdly large does not overflow.
+// in returns the amount in a list, or 0. An absurdly large quantity is capped, so that it does not overflow.
 func (d dimension) in(list corev1.ResourceList) int64 {
 	const largest = 1e15
 	switch quantity := list[corev1.ResourceName(d)]; {
@@ -88,20 +88,20 @@ func (d dimension) changes(r *tidemarkv1.Recommendation) bool {
 type container struct {
 	autoscaler     *autoscaler
 	name           string
-	policy         containerPolicy
+	policy         containerPolicy            // its entry in the VerticalPodAutoscaler's resourcePolicy
 	recommendation *tidemarkv1.Recommendation // nil if there is none
-	replicas       []kube.Resources           // of the pods that have the container
-	running        []kube.Resources           // of those that are not pending
+	replicas       []kube.Resources           // its requests and limits in each pod that has the container
+	running        []kube.Resources           // the same for only the running pods
 	isAbsent       bool                       // there are pods, and none has it as a regular container
 }
 
 func newContainer(a *autoscaler, name string, r *tidemarkv1.Recommendation, pods []*pod) *container {
 	c := &container{autoscaler: a, name: name, policy: a.policyOf(name), recommendation: r}
 	for _, p := range pods {
-		if has, ok := p.containers[name]; ok {
-			c.replicas = append(c.replicas, has)
+		if resources, ok := p.containers[name]; ok {
+			c.replicas = append(c.replicas, resources)
 			if p.isRunning {
-				c.running = append(c.running, has)
+				c.running = append(c.running, resources)
 			}
 		}
 	}
@@ -122,7 +122,7 @@ func (s step) isDone(request int64) bool {
 }
 
 // possibleSteps returns the parts of the recommended change that VPA can make, by resource. If VPA cannot change a resource, obstacle says
-// why. With two such resources, it is about the first.
+// why. If VPA can change neither, obstacle is about the CPU.
 func (c *container) possibleSteps() (steps map[dimension]step, obstacle error) {
 	steps = map[dimension]step{}
 	for _, d := range dimensions {
@@ -166,7 +166,8 @@ func (c *container) step(d dimension) (step, error) {
 		return s, fmt.Errorf("VPA would lower the %s limit with the request, but the policy keeps it: "+
 			"write `limits: ratio` in the policy, or set controlledValues to RequestsOnly", d)
 	}
-	if !s.isRaise() && slices.ContainsFunc(c.replicas, func(has kube.Resources) bool { return d.request(withoutNudges(has)) > s.from }) {
+	// If a pod has more than the size from which the recommendation was computed, the scale-down may be out of date.
+	if !s.isRaise() && slices.ContainsFunc(c.replicas, func(pod kube.Resources) bool { return d.request(withoutNudges(pod)) > s.from }) {
 		return s, fmt.Errorf("a pod has more %s than was evaluated", d)
 	}
 	return s, c.checkDisruption()
@@ -193,10 +194,11 @@ func (c *container) checkDisruption() error {
 	a, r := c.autoscaler, c.recommendation
 	evictsOnlyPod := len(c.replicas) == 1 && r.GetCurrent().GetReplicas() == 1 && a.spec.UpdatePolicy.MinReplicas == 1
 	switch {
-	case !a.mayEvict() || r.GetCurrent().GetReplicas() == 0:
+	case !a.mayEvict() || r.GetCurrent().GetReplicas() == 0: // No pod can be evicted.
 		return nil
 	case r.GetDisruption() < tidemarkv1.Disruption_DISRUPTION_ROLLING:
 		return fmt.Errorf("this change must not restart pods, which the updateMode %s may do: use InPlace or Initial", a.mode())
+	// A rolling restart needs another replica that serves meanwhile. An urgent raise of memory, as after an OOM kill, goes ahead anyway.
 	case r.GetDisruption() == tidemarkv1.Disruption_DISRUPTION_ROLLING && evictsOnlyPod && !model.IsUrgent(r, size.Memory):
 		return errors.New("with minReplicas 1 VPA may evict the only pod: write `disruption: restart` in the policy to allow that")
 	default:
@@ -218,12 +220,13 @@ func (c *container) isUnderWay(d dimension, s step) bool {
 // The recommendation's current size would not do: it is out of date for a while after a change by hand, and stays the old size until the
 // last pod has been resized.
 func (c *container) kept(d dimension) int64 {
-	if len(c.replicas) == 0 { // sources report the template's size for a workload without pods
+	// For a workload without pods, the current size is only that of the template. So prefer the target that was published last.
+	if len(c.replicas) == 0 {
 		return cmp.Or(d.in(c.autoscaler.published(c.name).Target), d.of(c.recommendation.GetCurrent()))
 	}
 	var largest int64
-	for _, has := range c.replicas {
-		largest = max(largest, d.request(has))
+	for _, resources := range c.replicas {
+		largest = max(largest, d.request(resources))
 	}
 	return largest
 }
@@ -263,18 +266,18 @@ func (c *container) status(steps map[dimension]step) containerStatus {
 // progress returns how many running pods have made all steps. hasBegun reports whether the change may already have reduced something: a pod
 // is missing, or requests less than the recommendation's current size.
 func (c *container) progress(steps map[dimension]step) (done int, hasBegun bool) {
-	for _, has := range c.running {
+	for _, resources := range c.running {
 		isDone := true
 		for d, s := range steps {
-			isDone = isDone && s.isDone(d.request(has))
+			isDone = isDone && s.isDone(d.request(resources))
 		}
 		if isDone {
 			done++
 		}
 	}
 	current := model.SizeFromAPI(c.recommendation.GetCurrent())
-	hasLess := func(has kube.Resources) bool {
-		return has.CPURequest < current.CPUMillis || has.MemoryRequest < current.MemoryBytes
+	hasLess := func(resources kube.Resources) bool {
+		return resources.CPURequest < current.CPUMillis || resources.MemoryRequest < current.MemoryBytes
 	}
 	return done, len(c.replicas) < max(1, int(current.Replicas)) || slices.ContainsFunc(c.replicas, hasLess)
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file has the parts of VerticalPodAutoscalers and of pods that the recommender keeps in its caches, and the functions that extract
-// those parts from the API server's objects.
+// This file has the parts of VerticalPodAutoscalers and of pods that Tidemark's recommender for VPA keeps in its caches, and the functions
+// that extract those parts from the API server's objects.
 
 // boostPrefix begins the annotations of a pod to which VPA has given extra CPU for its start.
 const boostPrefix = "vpaCpuStartupBoost/"
@@ -35,6 +35,7 @@ type autoscaler struct {
 	invalid  error // why the object cannot get a recommendation, or nil
 }
 
+// spec and the types below it mirror VPA's API (autoscaling.k8s.io/v1), with only the fields that are used here.
 type spec struct {
 	TargetRef    autoscalingv1.CrossVersionObjectReference `json:"targetRef"`
 	UpdatePolicy struct {
@@ -80,7 +81,7 @@ type condition struct {
 }
 
 // checkedSpec and checkedStatus mirror the fields of spec and status that hold quantities. The API server does not limit the size of those
-// quantities, so kube.CheckQuantities checks them before they are parsed.
+// quantities, and parsing an enormous one can take very long. So kube.CheckQuantities checks them before they are parsed.
 type (
 	checkedList = map[string]kube.CheckedQuantity
 	checkedSpec struct {
@@ -123,6 +124,7 @@ func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload)
 		a.invalid = fmt.Errorf("its spec cannot be read: %w", err)
 	}
 	a.workload = relay.TargetOf(a.Namespace, a.spec.TargetRef.APIVersion, a.spec.TargetRef.Kind, a.spec.TargetRef.Name)
+	// If targetRef is an operator's custom resource, this annotation names the workload that the resource owns.
 	if text, ok := o.GetAnnotations()[kube.VPAWorkloadAnnotation]; ok {
 		if kind, name, _ := strings.Cut(text, "/"); kind != "" && name != "" {
 			a.workload.Kind, a.workload.Name = kind, name
@@ -135,6 +137,7 @@ func stripAutoscaler(o *unstructured.Unstructured) (*autoscaler, relay.Workload)
 
 func (a *autoscaler) String() string { return "VerticalPodAutoscaler " + a.Namespace + "/" + a.Name }
 
+// mode returns the updateMode, or VPA's default.
 func (a *autoscaler) mode() string { return cmp.Or(a.spec.UpdatePolicy.UpdateMode, "Recreate") }
 
 // isOff reports whether the object only shows its recommendation.
@@ -157,11 +160,12 @@ func (a *autoscaler) policyOf(container string) (found containerPolicy) {
 	return found
 }
 
+// controls reports whether the policy lets VPA set a resource of the container.
 func (p containerPolicy) controls(name corev1.ResourceName) bool {
 	return p.Mode != "Off" && (p.ControlledResources == nil || slices.Contains(*p.ControlledResources, name))
 }
 
-// published returns what the status has for a container.
+// published returns the recommendation for a container that the object's status shows now. It is empty if there is none.
 func (a *autoscaler) published(container string) containerStatus {
 	for _, c := range a.status.Recommendation.Containers {
 		if c.Name == container {
@@ -195,6 +199,7 @@ func stripPod(o *corev1.Pod) (*pod, relay.Workload) {
 		}
 	}
 	p := &pod{workload: workloadOfPod(o, owner), isRunning: o.Status.Phase == corev1.PodRunning, containers: map[string]kube.Resources{}}
+	// The two names differ only if workloadOfPod has derived the workload from its owner's name.
 	p.isByName = p.workload.Name != owner.Name
 	for _, container := range o.Spec.Containers {
 		actual := cmp.Or(kube.StatusOf(o, container.Name).Resources, &container.Resources)

@@ -17,6 +17,8 @@ import (
 // change. Each returns nil if the change may be made.
 
 // checkController refuses if an operator or another controller has created the workload, and would change back its template or replicas.
+// The flag --force-conflicts overrides that, except for a strict operator, which may delete the workload or replace its pods when it finds
+// a change.
 func (g *guard) checkController() *Action {
 	if name := g.Workload.StrictOperator; name != "" {
 		return refuse("it is managed by an operator (%s), which would undo the change: set the size in its custom resource, or %s", name, HowToEnable(name))
@@ -29,7 +31,8 @@ func (g *guard) checkController() *Action {
 		owner.Kind, owner.Name, HowToEnable(operator.KindOf(owner.APIVersion, owner.Kind)))
 }
 
-// checkFieldOwnership refuses if a deployer, such as Helm, has applied the field and has not handed it over to the agent.
+// checkFieldOwnership refuses if a deployer, such as Helm, has applied the field and no annotation on the object allows the agent to change
+// the field anyway.
 func (g *guard) checkFieldOwnership(field pods.SpecField) *Action {
 	if err := field.CheckMayChange(g.Agent.ForceConflicts); err != nil {
 		return refuse("%v", err)
@@ -37,7 +40,8 @@ func (g *guard) checkFieldOwnership(field pods.SpecField) *Action {
 	return nil
 }
 
-// HowToEnable tells a user how to let the agent resize the pods of a kind of custom resource.
+// HowToEnable tells a user how to let the agent resize the pods of a kind of custom resource. Tidemark has built-in descriptions of some
+// operators, which only have to be turned on. For any other, the user has to write a description.
 func HowToEnable(kind string) string {
 	if builtIn := operator.BuiltInFor(kind); builtIn != nil {
 		return "start the agent with --operator " + builtIn.Name
@@ -63,8 +67,11 @@ func checkOperatorIdle(w *pods.Workload) *Action {
 // time counts as undoing it.
 const undoWindow = time.Hour
 
-// checkNotUndone refuses if a program, such as Argo CD or an operator, has undone the agent's last change of a field within undoWindow. It
-// would do that again, and each time pods would be replaced, or created and removed.
+// checkNotUndone refuses if a program, such as Argo CD or an operator, has undone the agent's last change of a field within undoWindow. The
+// program would do that again, and each time pods would be replaced, or created and removed.
+//
+// The caller has already found that the field no longer has the agent's value, so only the time is checked here. The annotation is the one
+// in which the agent has recorded its change.
 func checkNotUndone(w *pods.Workload, field, annotation string) *Action {
 	agentTime, manager, managerTime := w.LastChanges(field, annotation)
 	if managerTime.Sub(agentTime) > undoWindow {
@@ -73,8 +80,8 @@ func checkNotUndone(w *pods.Workload, field, annotation string) *Action {
 	return refuse("%s has undone a change of its %s: configure it to ignore that field, and then remove the annotation %s", manager, field, annotation)
 }
 
-// checkResourceOwner refuses if the agent must not change the object that contains a field: another controller manages that object, or it
-// is a Deployment that serves as a template and has pods of its own.
+// checkResourceOwner refuses if the agent must not change the object that contains a field: another controller manages that object, or the
+// object is a Deployment from which the custom resource takes its pod template, and which still runs pods of its own.
 func (g *guard) checkResourceOwner(field *operator.Field) *Action {
 	object := field.Object
 	if owner := metav1.GetControllerOfNoCopy(object); owner != nil && !g.Agent.ForceConflicts {
@@ -109,6 +116,7 @@ func checkFieldNotUndone(o *pods.Operated, field *operator.Field, last *note.Fie
 		return nil
 	}
 	remedy := "restart the agent, or wait a day"
+	// The agent records its change in an annotation of the resource only if that restarts no pods. Otherwise the record is in its memory.
 	if o.Kind.Annotate {
 		remedy = "remove the annotation " + note.FieldAnnotation(field)
 	}

@@ -15,18 +15,21 @@ import (
 
 // This file helps pods that stay Pending because of a size that the agent has chosen. Suppose that the agent has raised a service from 1Gi
 // to 4Gi, and has written that into the note, the annotation from which the webhook sizes new pods. If no node has 4Gi free for the next
-// pod, a replica is missing. The agent then lowers that pod, and goes back to an earlier size in the note.
+// pod, a replica is missing. The agent then lowers that pod, and goes back to an earlier size in the note. The earlier sizes are called
+// fallbacks. In the code, nextSize is the size that the note gives to new pods now, and note.Template is the size that they would get
+// without the note.
 
 const (
-	// maxKeptFallbacks is for how many Pending pods of one workload room is kept. A large scale-out would otherwise block the raises of
-	// other services.
+	// maxKeptFallbacks limits the number of a workload's Pending pods for which other services must leave capacity free. A large scale-out
+	// would otherwise block the raises of other services.
 	maxKeptFallbacks = 5
 	// webhookLag is how long the webhook may still give the old size to new pods after the note has changed.
 	webhookLag = 2 * time.Second
 )
 
 // unblockPendingPods lowers the next pod that finds no node with a size from the agent. It tries these sizes in order: the one that new
-// pods get by now, the last one that ran, and the template's.
+// pods get by now, the last one that ran, and the template's. In the first case, the note has been lowered since the pod was created, and
+// the pod only has to follow. In the other two, the note itself has to go back to a fallback.
 func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
 		// A pod that was created after the note last changed, and that still differs from the note, has its size from elsewhere, such as
@@ -52,10 +55,11 @@ func (s *starter) unblockPendingPods() *Action {
 		if !s.placement.isStuckPending(pod, pod.AgentResizeTime) { // After each resize, the pod gets the full time to find a node.
 			return nil
 		}
+		// Only the resources that the scheduler lacks go back to the fallback. The others keep their raise.
 		failed := s.note.Size().AtMost(pod.Size)
 		fallback := failed
 		for _, r := range pods.Resources {
-			if pod.FindsNoRoomFor(r) || s.note.IsRollingOut() { // A template is restored as a whole.
+			if pod.FindsNoRoomFor(r) || s.note.IsRollingOut() { // If the agent has changed the template, all of it is restored.
 				fallback[r] = failed.AtMost(fallbacks[i])[r]
 			}
 		}
@@ -63,9 +67,9 @@ func (s *starter) unblockPendingPods() *Action {
 	})
 }
 
-// wouldAskAgainFor reports whether the service's goal still has the raise with which a pod finds no node, and no failure is recorded
-// against it. The agent would then try that raise again. The size in the note may be lower meanwhile, because the server forgets the OOM
-// kills of a release while that release has no pod.
+// wouldAskAgainFor reports whether the service's goal (the size that all its pods should reach) still includes the raise with which a pod
+// finds no node, and the note records no failure of that raise. The agent would then try that raise again. The size in the note may be
+// lower meanwhile, because the server forgets the OOM kills of a release (a version of the pod template) while that release has no pod.
 func (s *starter) wouldAskAgainFor(pod *replica) bool {
 	return !s.note.IsRollingOut() && slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
 		raise := note.Attempt{Resource: r, From: s.nextSize()[r], To: pod.Size[r]}
@@ -85,6 +89,7 @@ func (s *starter) restoreForPendingPod(pod *replica, failed, fallback pods.Size)
 // says which webhook has raised it. So the agent first asks by a dry run whether a new pod would keep the smaller size. That is only weak
 // evidence, so the pod is resized, but never evicted.
 func (s *starter) shrinkPodWithLostNote(pod *replica) *Action {
+	// Leave a pod alone if it has a node or somebody else has resized it, or if this agent does not act on pods between changes.
 	if pod.Spec.NodeName != "" || !pod.OtherResizeTime.IsZero() || !s.maintainsPods() {
 		return nil
 	}
@@ -109,6 +114,7 @@ func (s *starter) shrinkPodWithLostNote(pod *replica) *Action {
 		return nil
 	}
 	action := write(Restored, PollInterval, fmt.Sprintf("gave the pod %s the %s of new pods, as it has no node", pod.Name, lowered), pod.resize(lowered))
+	// The question is the dry run of a new pod with the lowered size. Resize only if that pod is admitted with exactly this size.
 	question, _ := s.questionFor(action, action.Writes[0])
 	if answer, ok := s.requireAnswer(question); !ok || answer.IsUnknown || answer.Size != question.To {
 		return nil
@@ -162,11 +168,13 @@ func (s *starter) roomForFallbacks() (kept []room.KeptRoom) {
 		}
 	}
 	chosen := map[string]bool{}
-	// One of them replaces the pod that the agent has evicted, and room is kept for it already.
+	// Each waiting pod is assigned a different node. If the agent has evicted a pod, one of the waiting pods is its replacement, for which
+	// room is kept on the evicted pod's node already.
 	if leaving := s.note.UnfinishedEviction(); leaving != nil && len(waiting) > 0 {
 		waiting, chosen[leaving.From] = waiting[1:], true
 	}
 	for _, pod := range waiting[:min(len(waiting), maxKeptFallbacks)] {
+		// Take the first size that fits on a node. If none fits, keep room for the last fallback on whichever node has it first.
 		place, size := room.AnyNode, pod.Size
 		for _, fallback := range append([]pods.Size{pod.Size}, s.note.Fallbacks()...) {
 			size = pod.Size.AtMost(fallback)
@@ -193,10 +201,12 @@ func (fs *facts) isPendingWithRaiseAbove(pod *replica, size pods.Size) bool {
 // shrinkPending returns the writes that lower a pod without a node to a size. It resizes the pod in place if that helps, and otherwise
 // evicts it: a resize can neither remove a request nor change those of init containers.
 func (s *starter) shrinkPending(pod *replica, size pods.Size) []Write {
+	// If the scheduler might preempt another pod even for the lowered size, go all the way back to the template's.
 	if s.placement.wouldPreempt(pod, 1, s.note.Template(), size) {
 		size = s.note.Template()
 	}
 	size = pod.Size.AtMost(pod.Size.Resized(size))
+	// keepsMore reports whether the pod as a whole would reserve as much after the resize as before, or more than a pod that replaces it.
 	keepsMore := func(r pods.Resource) bool {
 		total := pod.Total(r, size[r]).Request
 		freesNothing := size[r].Request < pod.Size[r].Request && total == pod.Total(r, pod.Size[r]).Request

@@ -27,11 +27,13 @@ type placement struct{ *facts }
 // mayRunElsewhere reports whether new pods may get a size that the nodes of the present pods cannot grant, because they may be scheduled on
 // other nodes.
 func (p *placement) mayRunElsewhere() bool {
-	// A start failure says that a new pod has recently not started with a larger size.
+	// The answer is no if no pod has a node, or if a new pod has recently failed to start with a larger size. The note, the agent's
+	// annotation on the workload, records such failures.
 	if len(p.set.Nodes()) == 0 || p.note.StartFailure() != nil {
 		return false
 	}
 	isRefusedInPlace := p.note.ResizeFailure() != nil || p.findPod((*replica).IsRefusedForGood) != nil
+	// A pod is short of memory if it is down after an OOM kill, or has had one recently. Only such a pod justifies another attempt.
 	if isRefusedInPlace && p.findPod(p.isShortOfMemory) == nil {
 		return false // Another node may refuse the size for the same reason.
 	}
@@ -63,8 +65,10 @@ func (p *placement) staysShortOfMemory(pod *replica) bool {
 // and the nodes are full, the first new pod takes the room that both have left.
 func (p *placement) mayTakeSiblingsRoom() bool {
 	if p.Workload.Replicas == 1 || p.Recommendation.GetMovesWhenShort() {
-		return false // Its policy takes that risk.
+		return false // There is no other replica, or the service's policy accepts the risk in order to move pods that are short.
 	}
+	// The risk does not apply if an autoscaler can add a node, or if a pod that uses more than it requests would fit on another node.
+	// pod.allowed is the size that the pod would get if its node and its quotas had room.
 	hasRoomElsewhere := func(pod *replica) bool {
 		isAbove := p.isAboveRequest(pod, pods.CPU) || p.isAboveRequest(pod, pods.Memory)
 		return isAbove && p.findOtherNode(pod, pod.allowed) != nil
@@ -77,6 +81,7 @@ func (p *placement) mayTakeSiblingsRoom() bool {
 func (p *placement) checkLargestNode(size pods.Size, leftOut map[string]bool) *Action {
 	pod := p.sampleNewPod()
 	needs := pod.TotalSize(size)
+	// There is nothing to check if the nodes are unknown, or if --largest-node says that an autoscaler can add a node of this size.
 	if p.requireConstraints().Nodes == nil || !p.Agent.LargestNode.IsBelow(needs) {
 		return nil
 	}
@@ -103,8 +108,8 @@ func (p *placement) canAddNode(pod *replica, size pods.Size) bool {
 	return p.ledger().IsUnderKarpenter(pod.Replica)
 }
 
-// requirePlacer returns the room.Placer of a pod. If the snapshot lacks the pods of some nodes, it asks the agent to read them and to call
-// Next again.
+// requirePlacer returns the Placer of a pod, which predicts on which nodes the scheduler could put its successor. If the snapshot lacks the
+// pods of some nodes, it asks the agent to read them and then to repeat the whole decision. The answers of this attempt are then not used.
 func (p *placement) requirePlacer(pod *replica) *room.Placer {
 	p.found.needsAllPods = p.found.needsAllPods || !p.requireConstraints().HasAllNodes
 	if pod.placer == nil {
@@ -173,18 +178,20 @@ func (p *placement) describeUncertainty(pod *replica) string {
 	return noRoom
 }
 
-// wouldPreempt reports whether one of count new pods might preempt another pod because it has size in place of smaller. The new pods are
-// like the example.
+// wouldPreempt reports whether one of count new pods might preempt another pod only because the agent has raised its container from smaller
+// to size. The new pods are like the example.
 func (p *placement) wouldPreempt(example *replica, count int64, smaller, size pods.Size) bool {
 	if !room.MayPreempt(example.Pod) || !smaller.IsBelow(size) {
 		return false
 	}
-	// The agent cannot compute what is free. It only knows from the note whether a pod's node had no room for the size.
+	// An agent that does not see all pods cannot compute what is free. It expects a preemption only if the note says that a running pod
+	// could not get this very size in place, as on a full node.
 	if !p.requireConstraints().SeesAllPods {
 		return p.note.IsAheadOfPods() && size.HasRequestsOf(p.note.Size())
 	}
 	placer, next := p.requirePlacer(example), p.successor(example)
-	// A volume that could not be read may tie the pod to any zone.
+	// A volume that could not be read may tie the pod to any zone. Free capacity on some node then proves nothing, unless the larger size
+	// fits on every node on which the smaller one does.
 	unknownVolume, _ := p.findVolume(example, func(volume Volume) bool { return volume.Err != nil })
 	if unknownVolume != "" && !placer.FitsWhereverSmallerDoes(count, next.TotalSize(smaller), next.TotalSize(size)) {
 		return placer.WouldPreempt(next.TotalSize(size))
@@ -212,8 +219,9 @@ func (p *placement) isStuckPending(pod *replica, from time.Time) bool {
 		// The agent cannot read the autoscaler's Events, so it waits longer.
 		return waited >= 2*maxPending
 	}
-	// Events get lost, so a node that an autoscaler has announced for one pod counts for all pods that began to wait at about the same
-	// time.
+	// Events get lost, so a node that an autoscaler has announced for one replica counts for this pod too: if that replica still waits, or
+	// if the announcement came at most maxPending before this pod began to wait. An announcement expires after maxNodeStart, the longest
+	// that a node may take to start.
 	return p.findPod(func(other *replica) bool {
 		announced := scaleUps[other.UID]
 		isRelated := other.Spec.NodeName == "" || announced.After(pending.Add(-maxPending))
@@ -222,7 +230,7 @@ func (p *placement) isStuckPending(pod *replica, from time.Time) bool {
 }
 
 // volumesOf returns the persistent volumes of a pod by the name of their claim. The agent reads volumes only on demand. If one is missing
-// from the snapshot, volumesOf asks the agent to read it and to call Next again.
+// from the snapshot, volumesOf asks the agent to read it and then to repeat the whole decision.
 func (p *placement) volumesOf(pod *replica) map[string]Volume {
 	volumes := map[string]Volume{}
 	for _, v := range pod.Spec.Volumes {
@@ -242,13 +250,14 @@ func (p *placement) volumesOf(pod *replica) map[string]Volume {
 // reachesVolumes reports whether a pod could mount some volumes on a node. Those of a cloud are often bound to a zone.
 func reachesVolumes(volumes map[string]Volume, node *corev1.Node) bool {
 	for _, volume := range volumes {
+		// Older volumes name their zone only in labels, and not in a node affinity.
 		if !isInZoneOf(volume, node) {
 			return false
 		}
 		if volume.Affinity == nil {
 			continue
 		}
-		if matches, _ := scheduling.MatchNodeSelectorTerms(node, volume.Affinity); !matches { // It matches none after an error.
+		if matches, _ := scheduling.MatchNodeSelectorTerms(node, volume.Affinity); !matches { // An invalid selector matches no node.
 			return false
 		}
 	}

@@ -14,6 +14,10 @@ import (
 // It starts from the service's goal, the size that all pods should reach. The goal is stored in the note, the agent's annotation on the
 // workload. A pod does not simply get the goal: a person may have resized the pod, the server may hold back all changes, or the resize may
 // restart the container.
+//
+// The server's recommendation has a current size, from which it was computed, and a target, which it asks for. The note also has the size
+// that the agent's webhook gives to new pods (the noted size), and the size in the pod template. Whoever may edit the workload can write
+// the note, so its amounts raise a pod only as far as the recommendation or the template confirms them.
 type podSizer struct {
 	*facts
 
@@ -40,12 +44,14 @@ func (s *podSizer) podSize(pod *replica) pods.Size {
 }
 
 // minMemoryAfterKill returns the least memory for a pod that was OOM-killed at its present limit. That is the memory which the service as a
-// whole has run with, so the raise needs no new recommendation, and a hold does not stop it. The result is empty for any other pod.
+// whole has run with, so the raise needs no new recommendation, and is made even while the server holds back all changes. The result is
+// empty for any other pod.
 func (s *podSizer) minMemoryAfterKill(pod *replica) pods.Amount {
 	killed := pod.KillTime()
 	switch {
-	case !s.maintainsPods():
+	case !s.maintainsPods(): // This agent does not act on pods between changes.
 		return pods.Amount{}
+	// Neither the container was killed, nor an init container that gets the same size.
 	case !s.isKilledAtItsLimit(pod) && s.findKilledFollower(pod) == nil:
 		return pods.Amount{}
 	case pod.OtherResizeTime.After(killed): // A person has resized the pod since the kill.
@@ -53,7 +59,7 @@ func (s *podSizer) minMemoryAfterKill(pod *replica) pods.Amount {
 	case s.lowers(pods.Memory) && !killed.After(s.Recommendation.GetEvaluateTime().AsTime()):
 		// The server knew of the kill when it recommended less memory.
 		return pods.Amount{}
-	case s.isSized(pods.Memory):
+	case s.isSized(pods.Memory): // The policy allows raises.
 		return s.confirmedCurrent(pods.Memory)
 	case s.hasAmountFromAgent(pod, pods.Memory):
 		// The policy allows no raise any more, but the pod was killed with an amount from the agent. It gets the template's back.
@@ -65,8 +71,9 @@ func (s *podSizer) minMemoryAfterKill(pod *replica) pods.Amount {
 
 // hasAmountFromAgent reports whether a pod's amount of a resource comes from the agent, by a resize in place or from the note.
 func (fs *facts) hasAmountFromAgent(pod *replica, r pods.Resource) bool {
-	// The webhook may give a new pod only a part of the noted raise, because of WithinRelease or an admission policy. So an amount between
-	// the template's and the note's counts too. That does not hold for a CronJob, because a person can start a Job with any size.
+	// The webhook may give a new pod only a part of the noted raise, because the pod is from an earlier template that needs less, or
+	// because of an admission policy. So an amount between the template's and the note's counts too. That does not hold for a CronJob,
+	// because a person can start a Job with any size.
 	mayHavePart := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.Workload.Kind != pods.CronJob
 	hasPartOfRaise := mayHavePart && fs.note.HasGivenMoreThan(r, pod.Size[r])
 	return pod.IsAmountFromAgent(r) || fs.note.HasGiven(r, pod.Size[r]) || hasPartOfRaise
@@ -78,7 +85,7 @@ func (s *podSizer) goalOf(pod *replica) pods.Size {
 	want := pod.Size
 	for _, r := range pods.Resources {
 		switch goal := s.confirmedGoal(pod, r); {
-		case goal.Request == 0, !s.followsGoal(pod, r):
+		case goal.Request == 0, !s.followsGoal(pod, r): // There is no goal for this pod, so it keeps its amount.
 		case goal.Request >= want[r].Request:
 			want[r] = pod.raisedTo(r, goal)
 		case goal != s.note.Goal().Size[r]: // The server confirms only a part of the goal, which is no reason to lower the pod.
@@ -91,7 +98,10 @@ func (s *podSizer) goalOf(pod *replica) pods.Size {
 
 // isUnderWay reports whether the goal of a resource is the change that the server asks for.
 func (s *podSizer) isUnderWay(r pods.Resource) bool {
+	// If no source of metrics reports the service's size, the server's current size may be outdated. A change that the agent has begun then
+	// counts even if its target equals that size.
 	isAsked := s.raises(r) || s.lowers(r) || (s.hasActiveChange && !s.IsReported)
+	// With s.field, the change goes through a custom resource, and the operator replaces the pods.
 	return isAsked && s.field == nil && s.target[r].Request > 0 && s.note.Goal().Size[r] == s.target[r]
 }
 
@@ -103,6 +113,7 @@ func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
 		return false
 	case s.isUnderWay(r): // The server asks for the change, but may not have known of a person's resize of this pod.
 		return !s.wasResizedSinceEvaluation(pod) || s.hasEvaluatedSize(pod)
+	// This agent does not act on pods between changes, or sizing has just been turned off and the recommendation does not say so yet.
 	case !s.maintainsPods(), s.IsJustTurnedOff && !s.isOff(r):
 		return false
 	case !s.isOff(r) && (n.IsRollingOut() || n.IsEdited(r)): // The template has changed, and the controller will replace the pod.
@@ -114,7 +125,8 @@ func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
 	case n.Goal().Size[r] == n.Template()[r]: // The goal is the template's amount, so only the agent's own change is undone.
 		return s.hasAmountFromAgent(pod, r)
 	case s.set.Declared() == nil:
-		// The container is injected. An amount that is neither the noted template's nor the agent's may be a new setting of the injector.
+		// A webhook injects the container, so it is not in the template. An amount that is neither the agent's nor the original one in the
+		// note may be a new setting of the injector.
 		return amount.Request == n.Template()[r].Request || s.hasAmountFromAgent(pod, r)
 	default:
 		return true
@@ -124,6 +136,7 @@ func (s *podSizer) followsGoal(pod *replica, r pods.Resource) bool {
 // wasResizedSinceEvaluation reports whether somebody else than the agent has resized a pod since the recommendation was computed.
 func (fs *facts) wasResizedSinceEvaluation(pod *replica) bool {
 	evaluated := fs.Recommendation.GetEvaluateTime()
+	// The pod has the time of a resize only in whole seconds, hence the margin.
 	return evaluated != nil && pod.OtherResizeTime.After(evaluated.AsTime().Add(-time.Second))
 }
 
@@ -142,11 +155,12 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	case goal.Size[r].Request != s.current[r].Request && !isStillRecommended:
 		// The server confirms the goal neither as the current size nor as the recommended one.
 		return false
+	// The pod was recently OOM-killed, or the server allows less memory only together with a restart.
 	case r == pods.Memory && (s.isShortOfMemory(pod) || goal.NeedsRestart):
 		return false
 	case r == pods.Memory && HasReason(s.Recommendation, reason.RolledBack) && s.note.HasGiven(r, pod.Size[r]):
 		return true // The pod was created with a raise for a release that was rolled back. That raise never became the size of the service.
-	case s.note.Failure() != nil:
+	case s.note.Failure() != nil: // A size has recently failed, in a new pod or in a resize.
 		return false
 	case goal.Size[r].Request != s.note.Size()[r].Request:
 		// The note still has the larger size, because it is lowered only after all pods are. If this pod waited for the note, neither would
@@ -154,13 +168,13 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 		return request == s.note.Size()[r].Request && coversGoal && s.serverSeesGoalReached(r)
 	case request == previous[r].Request && !pod.WasResized(): // The pod was created just before the last of the other pods was lowered.
 		return true
-	default:
+	default: // The pod counts only if it has started with the template's amount.
 		return request == s.note.Template()[r].Request
 	}
 }
 
-// serverSeesGoalReached reports whether the server regards a scale-down as finished, because a source has shown it a ready pod with the
-// goal. The server then sends no further target for the remaining pods.
+// serverSeesGoalReached reports whether the server regards a scale-down as finished, because a source of metrics has reported a ready pod
+// with the goal. The server then sends no further target for the remaining pods.
 func (s *podSizer) serverSeesGoalReached(r pods.Resource) bool {
 	goal := s.note.Goal().Size[r].Request
 	if !s.IsReported || !s.mayLower(r) || goal != s.current[r].Request {
@@ -177,6 +191,7 @@ func (s *podSizer) mayCatchUp(pod *replica, r pods.Resource) bool {
 	if !pod.IsRunning() || !pods.RestartsFor(pod.Container, r) {
 		return true
 	}
+	// The resize restarts the container. The policy has to allow that, and a replica that was OOM-killed first gets time to recover.
 	return s.since(s.note.ChangeTime()) >= rescueDelay && s.guard.checkRestart("") == nil
 }
 
@@ -190,7 +205,7 @@ func (s *podSizer) withFullRequest(pod *replica, want pods.Amount) pods.Amount {
 		return want // A person has chosen that limit.
 	}
 	if _, isStale := s.staleCgroup(pod); isStale || !pod.IsRunning() || pod.IsResizing() {
-		return want // Its limit has to come into force first.
+		return want // The raised limit has to reach the pod's cgroup first.
 	}
 	want.Request = want.Capacity()
 	return want
@@ -236,6 +251,7 @@ func (s *podSizer) missedNotedSize(pod *replica) bool {
 	noted, declared := s.note.Size(), s.note.Template()
 	return slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool {
 		request := pod.Size[r].Request
+		// Nothing was missed if the note changes nothing, the pod has the noted request, or somebody has edited the template since.
 		if noted[r] == declared[r] || request == noted[r].Request || s.note.IsEdited(r) {
 			return false
 		}
@@ -246,6 +262,7 @@ func (s *podSizer) missedNotedSize(pod *replica) bool {
 // hasEvaluatedSize reports whether the recommendation was computed for a pod like this one. In general, each request of the pod has to be
 // the recommendation's current one, or already its target.
 func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
+	// The pod has only started without the noted size, and the noted size is the one that was evaluated.
 	if s.missedNotedSize(pod) && s.note.Size().HasRequestsOf(s.current) {
 		return true
 	}
@@ -269,7 +286,7 @@ func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
 	if matches(pods.CPU) {
 		return true
 	}
-	// CPU that follows the load changes so often that any amount from the agent is accepted.
+	// If the server adjusts the CPU to the present load, the amount changes so often that any amount from the agent is accepted.
 	hasNotedCPU := s.note.IsStored() && s.note.Size()[pods.CPU].Request == pod.Size[pods.CPU].Request
 	hasOwnCPU := pod.IsLastResizeByAgent() || hasNotedCPU
 	return s.followsLoad() && hasOwnCPU
@@ -307,8 +324,9 @@ func (s *podSizer) checkScaleDown() *Action {
 	return nil
 }
 
-// chooseCPU returns the lasting CPU that a pod should get now. The argument want is what it would get if there were no extra CPU, which is
-// temporary CPU for a surge of load, or a boost for the pod's start.
+// chooseCPU returns the lasting CPU that a pod should get now. A pod's CPU may have two parts. Extra CPU is there only for a while:
+// temporary CPU for a surge of load, or a boost for the pod's start. Lasting CPU is the rest, and pod.CPU is both together. The argument
+// want is what the pod would get if there were no extra CPU.
 func (s *podSizer) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 	switch {
 	case !pod.HasExtraCPU && s.temporary.isWanted: // A scale-down stops at what the surge needs.

@@ -13,8 +13,9 @@ import (
 )
 
 // guard checks the preconditions of a change: that nobody else is changing the workload, that its replicas are ready, and that its policy
-// and its PodDisruptionBudgets allow a restart. Each check returns nil if the change may go on, and otherwise an action that waits or
-// refuses. An argument named why says why pods would restart, and begins the message.
+// (Tidemark's settings for the service) and its PodDisruptionBudgets allow a restart. Each check returns nil if the change may go on, and
+// otherwise an action that waits or refuses. An argument named why says why pods would restart, and begins the message. The constraints are
+// the objects that the agent reads only on demand, such as autoscalers, quotas and nodes.
 type guard struct{ *facts }
 
 // checkVerticalAutoscaler refuses a change if a VerticalPodAutoscaler resizes the pods. That autoscaler would replace them whenever the
@@ -26,7 +27,7 @@ func (g *guard) checkVerticalAutoscaler() *Action {
 	switch vertical := g.requireConstraints().Vertical; {
 	case vertical == nil:
 		return nil
-	case vertical.Follows:
+	case vertical.Follows: // The autoscaler takes its sizes from Tidemark, through another agent.
 		return delegate("its size is left to `tidemark agent vpa` and the VerticalPodAutoscaler %s", vertical.Name)
 	default:
 		return refuse("the VerticalPodAutoscaler %s also resizes its pods: set its updateMode to Off", vertical.Name)
@@ -90,9 +91,9 @@ func (g *guard) checkRestart(why string) *Action { return g.checkRestartOf(g.Wor
 // checkRestartOf is checkRestart with an explicit number of replicas that can do each other's work. They may belong to several workloads.
 func (g *guard) checkRestartOf(replicas int32, why string) *Action {
 	switch {
-	case g.allows(restart):
+	case g.allows(restart): // Any restart is allowed, even with an outage.
 		return nil
-	case !g.allows(rolling):
+	case !g.allows(rolling): // Not even one replica at a time may restart.
 		return refuse("%s, but its policy allows no restart", why)
 	case replicas <= 1:
 		return refuse("%s, but its policy does not allow restarting a single replica", why)
@@ -103,8 +104,8 @@ func (g *guard) checkRestartOf(replicas int32, why string) *Action {
 	}
 }
 
-// checkRescueOver delays a restart of healthy pods during a rescue and right after one, so that the pod that was OOM-killed can recover
-// first.
+// checkRescueOver delays a restart of healthy pods during a rescue (an urgent raise, as after an OOM kill) and right after one, so that the
+// pod that was OOM-killed can recover first.
 func (g *guard) checkRescueOver(why string) *Action {
 	isNewRescue := g.isRescue() && g.since(g.Recommendation.GetEvaluateTime().AsTime()) < rescueDelay
 	if !isNewRescue && !g.isRecovering() {
@@ -129,6 +130,7 @@ func (g *guard) checkDisruptionBudgets(why string, replicas ...*replica) *Action
 		return wait(BlockedInterval, "%s, but %v", why, err)
 	}
 	podLabels := g.Workload.Template.Labels
+	// For a custom kind, the agent builds the template itself, and it has no labels.
 	if g.Workload.IsCustom() && len(g.pods) > 0 {
 		podLabels = g.pods[0].Labels
 	}

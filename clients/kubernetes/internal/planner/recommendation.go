@@ -16,6 +16,10 @@ import (
 
 // This file answers questions about the server's recommendation: what its policy allows, in which direction it changes a resource, and how
 // urgent that is. A rescue is an urgent raise, such as after an OOM kill.
+//
+// A recommendation has three sizes: the current one, from which it was computed, the target, which is to be applied now, and the
+// recommended one, which the target may reach only later. The note is the agent's annotation on the workload. It has the size for new pods,
+// and the sizes that have recently failed.
 
 const (
 	// rescueDelay is how long the agent restarts no healthy pod for a rescue. That gives the pod that was killed time to recover.
@@ -25,6 +29,7 @@ const (
 )
 
 const (
+	// rolling allows restarting replicas while others serve. restart allows any restart, even with an outage.
 	rolling = tidemarkv1.Disruption_DISRUPTION_ROLLING
 	restart = tidemarkv1.Disruption_DISRUPTION_RESTART
 )
@@ -39,7 +44,8 @@ func HasReason(r *tidemarkv1.Recommendation, codes ...string) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return slices.Contains(codes, why.GetCode()) })
 }
 
-// allows reports whether the recommendation allows a kind of disruption, such as a rolling restart.
+// allows reports whether the recommendation allows a kind of disruption, such as a rolling restart. The kinds are ordered, and each
+// includes the milder ones.
 func (fs *facts) allows(disruption tidemarkv1.Disruption) bool {
 	return fs.Recommendation.GetDisruption() >= disruption
 }
@@ -52,7 +58,7 @@ func (fs *facts) modeOf(r pods.Resource) tidemarkv1.Mode {
 
 // isOff reports whether sizing is turned off for a resource or for the whole workload. Pods then go back to the template's amount.
 func (fs *facts) isOff(r pods.Resource) bool {
-	return fs.IsLeaving || fs.modeOf(r) == tidemarkv1.Mode_MODE_OFF
+	return fs.IsLeaving || fs.modeOf(r) == tidemarkv1.Mode_MODE_OFF // IsLeaving: the workload has opted out, for example.
 }
 
 // isSized reports whether the policy lets a resource rise.
@@ -78,6 +84,7 @@ func (fs *facts) followsLoad() bool {
 	if r.GetTarget().GetMemoryBytes() != r.GetCurrent().GetMemoryBytes() {
 		return false
 	}
+	// The change is temporary CPU for a surge of load, or a change of the ordinary CPU that comes together with such a surge.
 	return model.IsTemporary(r, size.CPU) || fs.temporary.keepInPlace
 }
 
@@ -85,6 +92,8 @@ func (fs *facts) followsLoad() bool {
 // worth a restart. If the agent refuses it, the server recommends a request that lasts for weeks instead.
 func (fs *facts) followsUsage() bool {
 	cause := model.Adjustment(fs.Recommendation, size.Memory).GetCause()
+	// The server lets the request follow the usage only while an agent keeps it up to date in place. An override, such as a size that a
+	// person has pinned, is no such change, and neither is a rescue.
 	return fs.Recommendation.GetHasInPlaceAgent() && cause != "" && !reason.IsOverride(cause) && !fs.isRescue()
 }
 
@@ -95,7 +104,8 @@ func (fs *facts) forTemplate(s pods.Size) pods.Size {
 	return s
 }
 
-// hasFollowingCPU reports whether the service's CPU follows the load, with or without its limit.
+// hasFollowingCPU reports whether the server lowers and raises the service's CPU request with the load, with or without the limit. Only
+// then does the recommendation include the usage that the request follows.
 func (fs *facts) hasFollowingCPU() bool {
 	return fs.Recommendation.GetFollowedUsage().GetLatest().GetCpuMillis() > 0
 }
@@ -116,12 +126,13 @@ func (fs *facts) isAboveRequest(pod *replica, r pods.Resource) bool {
 }
 
 // findAutoscaler returns a HorizontalPodAutoscaler that would react to a change of a request and that the server does not know of, or nil.
-// The server does not know of one if no source may read it. The result is also nil for a raise while the CPU is urgent, and for a raise
-// while the autoscaler is at its maximum of replicas, because those are made all the same.
+// The server does not know of an autoscaler if none of the programs that send it data may read that object. The result is also nil for a
+// raise while the CPU is urgent, and for a raise while the autoscaler is at its maximum of replicas, because those are made all the same.
 func (fs *facts) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscaler {
 	if to > from && model.IsUrgent(fs.Recommendation, size.CPU) {
 		return nil
 	}
+	// This label lists the resources by which the autoscaler scales, so the server has taken the autoscaler into account.
 	if strings.Contains(fs.Recommendation.GetLabels()[labelname.AutoscaledBy], string(r.Name())) {
 		return nil
 	}
@@ -135,6 +146,7 @@ func (fs *facts) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscale
 }
 
 // isRescue reports whether the server recommends a rescue, or the agent is still applying one whose size the server has seen already.
+// fs.Admitted is the recommendation that began the change in progress.
 func (fs *facts) isRescue() bool {
 	return model.IsRescue(fs.Recommendation) || (fs.isChanging() && model.IsRescue(fs.Admitted))
 }
@@ -168,6 +180,7 @@ func (fs *facts) needsNewPod(pod *replica) bool {
 	if !fs.isShortOfMemory(pod) {
 		return false
 	}
+	// The API server or the kubelet refuses the resize now. Otherwise the note may say that this node has refused more memory earlier.
 	if pod.rejection != nil || pod.IsRefusedForGood() {
 		return true
 	}
@@ -178,7 +191,8 @@ func (fs *facts) needsNewPod(pod *replica) bool {
 	return pods.SizeOf(failure.Size)[pods.Memory].Exceeds(pod.Granted[pods.Memory])
 }
 
-// wasKilledAt reports whether the server knows of an OOM kill with at least an amount of memory.
+// wasKilledAt reports whether the server knows of an OOM kill with at least an amount of memory. The few Ki that the agent may have added
+// to the limit to repair a cgroup (nudges) do not count.
 func (fs *facts) wasKilledAt(memory pods.Amount) bool {
 	return memory.Capacity() > 0 && memory.Capacity() <= kube.WithoutNudges(fs.Recommendation.GetKilledMemoryBytes())
 }
@@ -192,7 +206,8 @@ func (fs *facts) isKilledAtItsLimit(pod *replica) bool {
 // isDown reports whether a pod is out of service for lack of memory.
 func (fs *facts) isDown(pod *replica) bool { return fs.isShortOfMemory(pod) && !pod.IsReady() }
 
-// isUrgentFor reports whether a lasting raise is urgent for this pod. It is not if the raise only answers the OOM kill of another replica.
+// isUrgentFor reports whether a raise, other than temporary CPU, is urgent for this pod. The raise is not urgent if it only answers the OOM
+// kill of another replica.
 func (fs *facts) isUrgentFor(pod *replica) bool {
 	if fs.isShortOfMemory(pod) || model.IsUrgent(fs.Recommendation, size.CPU) {
 		return true

@@ -14,6 +14,9 @@ import (
 // A release is one version of a workload's pod template. Two releases may run side by side for days, when a rollout is stuck, paused or a
 // canary, and the earlier one has the traffic meanwhile. If only the later release is OOM-killed, the pods of the earlier one do not need
 // its raise. This file has the rules for such pods, and for rollouts that the agent's raises would block.
+//
+// The successor of a pod is the pod that the controller creates in its place. The note is the agent's annotation on the workload. It has
+// the noted size, which the agent's webhook gives to new pods, and the goal, which is the size that all pods should reach.
 
 // checkEarlierRelease refuses to give a pod of an earlier release memory that only a later release needs. Those raises could fill a quota
 // or a node, and the next release, which has the fix, would then find no room.
@@ -24,10 +27,12 @@ func (fs *facts) checkEarlierRelease(pod *replica, r pods.Resource, amount pods.
 	}
 	most := earlier.GetMemoryBytes()
 	if fs.isShortOfMemory(pod) && pod.WasKilledSinceResize() {
-		// This pod was killed too, and the server may not know yet which release that kill belongs to.
+		// This pod was killed too, and the server may not know yet which release that kill belongs to. Allow it up to twice the memory at
+		// which it was killed.
 		most = max(most, 2*pod.Granted[r].Capacity())
 	}
 	allowed := withCapacity(pod.Size[r], most)
+	// The agent has raised only the limit earlier, for lack of room, and the request may still follow it.
 	if fs.note.HasLimitAboveRequest() {
 		allowed.Request = allowed.Limit
 	}
@@ -37,9 +42,10 @@ func (fs *facts) checkEarlierRelease(pod *replica, r pods.Resource, amount pods.
 	return refuseForConstraint("earlier release", "only a later release has needed that much, and not %s", kube.ReleaseOf(pod.Pod))
 }
 
-// WithinRelease is checkEarlierRelease for a new pod, whose template has the size declared, and which the webhook is about to give the size
-// noted. If the pod is of an earlier release, it limits the memory to what that release needs, or to the service's current memory if that
-// is more. Once all replicas have been raised, only running with that memory can show that the earlier release needs less.
+// WithinRelease returns the size that the webhook may give to a new pod. declared is the size in the pod's template, and noted is the size
+// in the note. The result is noted, unless the pod is of an earlier release. Its memory is then limited to what that release needs, or to
+// the service's current memory if that is more. The current memory is allowed because all replicas may have been raised already. Only
+// running with that memory can then show that the earlier release needs less.
 func WithinRelease(r *tidemarkv1.Recommendation, pod *corev1.Pod, declared, noted pods.Size) pods.Size {
 	earlier := r.GetEarlierReleases()
 	most := max(earlier.GetMemoryBytes(), pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.Memory].Capacity())
@@ -61,6 +67,7 @@ func withCapacity(amount pods.Amount, capacity int64) pods.Amount {
 func (fs *facts) successorUsesEarlierTemplate(pod *replica) bool {
 	w, memory := fs.Workload, pod.Size[pods.Memory]
 	keepsRevisions := w.HasReplicaSets() || w.Partition > 0
+	// The last term says that the present template would give this pod other memory than it has.
 	return keepsRevisions && fs.note.IsEdited(pods.Memory) && memory.MovedTo(fs.note.Template()[pods.Memory]) != memory
 }
 
@@ -108,6 +115,7 @@ func (s *starter) unblockEarlierTemplate() *Action {
 			writes = append(writes, eviction...)
 		}
 	}
+	// No pod is stuck without a node, and none has been missing for too long since the last eviction. So the minimum blocks nothing.
 	if len(writes) == 1 && !s.isPodOverdue(s.note.Moves().Last()) {
 		return nil
 	}
@@ -123,14 +131,15 @@ func (fs *facts) hasGivenRaiseBack(pod *replica) bool {
 }
 
 // unblockRollout frees a quota that the agent's raises have filled, so that a rollback or a fix can start its first pod. A Deployment
-// removes no broken pod before that. It takes back the raise of one pod that is down in spite of the raise.
+// removes no broken pod before that. unblockRollout therefore takes back the raise of one pod that is down in spite of the raise.
 func (s *starter) unblockRollout() *Action {
 	if !s.Workload.RollingOut || !s.isPodOverdue(time.Time{}) {
-		return nil
+		return nil // No rollout has lacked a pod for too long.
 	}
 	template := s.note.Template()[pods.Memory]
 	isDownWithRaise := func(pod *replica) bool {
 		hasRaise := s.hasAmountFromAgent(pod, pods.Memory) && pod.Size[pods.Memory].Exceeds(template)
+		// The raise may still help as long as the container has not been OOM-killed with it.
 		mayBeEnough := pod.IsLastResizeByAgent() && !pod.HasTriedResize()
 		return hasRaise && !mayBeEnough && !pod.IsReady() && s.isShortOfMemory(pod)
 	}

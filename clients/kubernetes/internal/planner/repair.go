@@ -14,7 +14,8 @@ import (
 // runs repairs the cgroup. The agent therefore adds a few Ki to the limit, which is called a nudge. If that is not possible, it replaces
 // the pod.
 //
-// The workaround can be deleted, together with pods.Cgroups, when all supported versions of Kubernetes have the fix. See pods.HasCgroupFix.
+// The workaround can be deleted, together with pods.Cgroups, when all supported versions of Kubernetes have the fix. pods.HasCgroupFix
+// lists the versions that have it.
 
 // nudgeRoom is the most memory that all nudges together add to a container.
 const nudgeRoom = kube.MaxNudges * kube.NudgeBytes
@@ -42,8 +43,9 @@ func (r *repairer) needsRepair(pod *replica) bool {
 
 func (r *repairer) repairCgroup() *Action { return r.firstAction(r.repair) }
 
-// repair takes the next step to bring a memory limit into force. In order of preference, it nudges the container while it runs,
-// nudges a running container beside it, or replaces the pod.
+// repair takes the next step to bring a memory limit into force. In order of preference, it nudges the container while it runs, nudges a
+// running container beside it, or replaces the pod. cgroup is what the agent has observed of the pod since the resize, such as the number
+// of nudges and the time of the last one.
 func (r *repairer) repair(pod *replica) *Action {
 	cgroup, _ := r.staleCgroup(pod)
 	if !r.needsRepair(pod) {
@@ -55,7 +57,9 @@ func (r *repairer) repair(pod *replica) *Action {
 	}
 	mayNudge := !pod.IsResizing() && cgroup.Nudges < kube.MaxNudges
 	if running := pod.ContainerStatus.State.Running; running != nil {
-		// The nudges may have been used up on runs that died at once. A run that lasts is a new chance, so it is nudged anyway.
+		// The nudges may have been used up on runs that died at once. The container is nudged anyway if its present run has lasted a moment
+		// and has had no nudge, or if it has kept running for long since the last nudge. Neither applies if this node has recently refused
+		// a resize of memory, which the agent's annotation on the workload (the note) records.
 		isNewChance := r.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
 		hasSurvived := min(r.since(running.StartedAt.Time), r.since(cgroup.Nudged)) > BlockedInterval
 		failure := r.note.ResizeFailure()
@@ -102,7 +106,7 @@ func (r *repairer) nudge(pod *replica, containers ...*corev1.Container) *Action 
 		nudged, limit := container.Resources.DeepCopy(), pods.Memory.In(container.Resources.Limits)
 		nudged.Limits[corev1.ResourceMemory] = *pods.Memory.Quantity(kube.Nudge(limit))
 		if pods.Memory.In(nudged.Requests) == limit { // The request has to stay equal to the limit, as the QoS class may depend on that.
-			// Leave room for the nudges of the other replicas too, which the ledger may not count.
+			// Leave room for the nudges of the other replicas too, which may still count as free.
 			if r.account().HasLessThan(pod.Replica, pods.Memory, nudgeRoom*int64(min(len(r.pods), kube.MaxNudges))) {
 				r.revisitAfter(BlockedInterval)
 				return nil
@@ -126,6 +130,7 @@ func (r *repairer) replace(pod *replica) (writes []Write, whyNot string) {
 		return nil, "its resize only waits for room on its node"
 	case r.Main == "" || kube.StatusOf(pod.Pod, r.Main).State.Running != nil:
 		return nil, "its main container is not down"
+	// nextSize is the size that the agent's webhook gives to new pods.
 	case r.nextSize()[pods.Memory].Capacity() < pod.Size[pods.Memory].Capacity() && !IsHeld(r.Recommendation):
 		return nil, "a new pod would not get its size"
 	default:
@@ -155,6 +160,7 @@ func (r *repairer) awaitCgroups() *Action {
 // replaceKilledInit evicts a pod that does not start because an init container is OOM-killed. It applies only to an init container that
 // gets the size of the main container, and only once a new pod would have more memory.
 func (r *repairer) replaceKilledInit() *Action {
+	// Without the agent's annotation on the workload, a new pod would get the same size.
 	if !r.note.IsStored() {
 		return nil
 	}
@@ -182,7 +188,7 @@ func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	// During a change, fs.Recommendation may be the older recommendation that began the change.
 	latest := cmp.Or(fs.PodRecommendations[fs.Container], fs.Recommendation)
 	if kube.WithoutNudges(latest.GetConfirmedKillMemoryBytes()) == pod.Size[pods.Memory].Limit {
-		return cgroup, false // A source has read the new limit from the cgroup, so the raise is in force and was too small.
+		return cgroup, false // A source of metrics has seen the new limit in the cgroup, so the raise is in force and was too small.
 	}
 	if running := pod.ContainerStatus.State.Running; running != nil && pod.IsReady() && pods.RestartsFor(pod.Container, pods.Memory) {
 		// A nudge would restart this container. So its limit counts as in force for as long as it keeps running.
@@ -208,10 +214,12 @@ func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) 
 
 // mayNeedRepair reports whether a resize may find the container down, and not reach the pod's cgroup.
 func (ft *fitter) mayNeedRepair(pod *replica) bool {
+	// A repair takes an agent that watches the pods, a recent OOM kill, and a kubelet with the bug.
 	if !ft.maintainsPods() || !ft.isShortOfMemory(pod) || pods.HasCgroupFix(ft.ledger().NodeOf(pod.Replica)) {
 		return false
 	}
 	_, isStale := ft.staleCgroup(pod)
 	running := pod.ContainerStatus.State.Running
+	// A container that has only just restarted may be down again by the time of the resize.
 	return isStale || running == nil || ft.since(running.StartedAt.Time) < restartTime
 }

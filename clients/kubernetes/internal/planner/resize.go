@@ -17,6 +17,10 @@ import (
 // resizer brings each pod to its Wanted size, in place where that is possible. Raises are made at once (grow). Whatever lowers a resource
 // or restarts a ready container is done one pod at a time, while all replicas are ready (shrink). If a pod cannot be resized in place, the
 // resizer has all pods replaced through their template.
+//
+// A pod's Size is the one in its spec, and its constraint says why Wanted is less than the pod should have. The note is the agent's
+// annotation on the workload. It has the goal, which all pods should reach, and the noted size, which the agent's webhook gives to new
+// pods.
 type resizer struct {
 	*facts
 
@@ -44,6 +48,7 @@ func (rs *resizer) grow() *Action {
 		if rs.unlessRejected(action) != nil {
 			return action
 		}
+		// The API server has rejected the resize, or would. Try a part of it, and otherwise record the rejection and go on to the next pod.
 		if part := rs.growMemoryAlone(pod, size[pods.Memory]); part != nil {
 			return part
 		}
@@ -57,8 +62,8 @@ func (rs *resizer) grow() *Action {
 }
 
 // growMemoryAlone tries the raise of memory without the CPU, after the API server has rejected a resize. An admission policy does not say
-// where its bound is. So a pod that is short of memory also tries half of the raise, then a quarter, and so on, as long as the raise is at
-// least a thirty-second of its limit.
+// which amount it would allow. So a pod that was recently OOM-killed also tries half of the raise, then a quarter, and so on, as long as
+// the raise is at least a thirty-second of its limit.
 func (rs *resizer) growMemoryAlone(pod *replica, want pods.Amount) *Action {
 	current, unit := pod.Size[pods.Memory], rs.unit(pods.Memory)
 	halve := func(from, to int64) int64 { return from + (to-from)/2/unit*unit }
@@ -90,6 +95,7 @@ func (rs *resizer) handleRejectedRaise() *Action {
 	if isImpossibleInPlace(err) {
 		action = cmp.Or(rs.guard.checkNoOtherChange(), rs.templateChanger.rollOut(err.Error()))
 	}
+	// If a pod was recently OOM-killed and no rollout will raise it, report what that pod gets instead of the bare rejection.
 	isRollingOut := action.Outcome == Change && action.Rejection(rs.Rejections) == nil
 	pod := rs.findPod(func(pod *replica) bool { return pod.rejection != nil && rs.isShortOfMemory(pod) })
 	if pod == nil || isRollingOut || rs.note.IsRollingOut() {
@@ -150,6 +156,7 @@ func (rs *resizer) shrink() *Action {
 	if obstacle := cmp.Or(rs.podSizer.checkScaleDown(), rs.guard.checkPodsStable()); obstacle != nil {
 		return obstacle
 	}
+	// The server allows less memory only together with a restart, so the pods are replaced through their template.
 	if rs.note.Goal().NeedsRestart && pod.Wanted[pods.Memory].Request < pod.Size[pods.Memory].Request {
 		rollout := rs.templateChanger.rollOut("the recommendation lowers their memory only with a restart")
 		if err := rollout.Rejection(rs.Rejections); err != nil { // Such as a conflict with whoever has created the workload.
@@ -172,9 +179,9 @@ func (rs *resizer) shrink() *Action {
 // deferToNextRelease handles a scale-down that needs a restart. The argument is the action or the obstacle for that restart, and is
 // normally returned as it is. If it is a refusal, and the webhook can size new pods, the scale-down is split instead. Running pods get the
 // part that needs no restart, and the rest goes into the note for new pods, such as those of the next release.
-func (rs *resizer) deferToNextRelease(answer *Action) *Action {
-	if !answer.isRefusal() || rs.Agent.Webhook != WebhookRegistered {
-		return answer
+func (rs *resizer) deferToNextRelease(restartAction *Action) *Action {
+	if !restartAction.isRefusal() || rs.Agent.Webhook != WebhookRegistered {
+		return restartAction
 	}
 	var forNewPods pods.Size
 	var inPlace *Action
@@ -187,15 +194,16 @@ func (rs *resizer) deferToNextRelease(answer *Action) *Action {
 			}
 		}
 		if pod.RestartReason(withoutRestart) != "" {
-			return answer // A raise needs the restart too, and cannot wait for the next release.
+			return restartAction // A raise needs the restart too, and cannot wait for the next release.
 		}
 		if withoutRestart != pod.Size && inPlace == nil {
 			inPlace = rs.resizePod(pod, withoutRestart, PollInterval)
 		}
 	}
 	forNewPods = rs.noteKeeper.admittedPart(forNewPods)
-	// The note is written first, because the first resize may start the server's cool-down, which holds back the rest.
-	unapplied := refuseForConstraint(model.NextRelease, "new pods get %s, as at its next release: %s", forNewPods, answer.Reason)
+	// The note is written first, because the first resize may start the server's cool-down, the pause between two changes of a service. The
+	// rest would then have to wait for its end.
+	unapplied := refuseForConstraint(model.NextRelease, "new pods get %s, as at its next release: %s", forNewPods, restartAction.Reason)
 	return cmp.Or(rs.noteKeeper.noteForNextRelease(forNewPods), inPlace, unapplied)
 }
 
@@ -219,8 +227,8 @@ func (rs *resizer) shrinkLaggingPod() *Action {
 	})
 }
 
-// shrinkOrder sorts the leader last, so that its role moves only once. Among the other pods, one that would restart and asks not to be
-// disrupted comes last, so that it does not hold up the rest.
+// shrinkOrder sorts the leader, such as the primary of a database, last, so that there is only one failover. Among the other pods, one that
+// would restart and asks not to be disrupted comes last, so that it does not hold up the rest.
 func (rs *resizer) shrinkOrder(a, b *replica) int {
 	rank := func(pod *replica) int {
 		if pod.doNotDisruptAnnotation(rs.now) != "" && pod.RestartReason(pod.Wanted) != "" {
@@ -252,11 +260,13 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 		after, _ := rs.noteKeeper.nextNote(raised)
 		writes = append(writes, rs.setNoteIfChanged(after.RecordResize(pod.Size, size))...)
 	}
+	// If an operator manages the pod, dry runs first check that the operator would accept a lower amount.
 	writes = append(rs.fitter.operatorDryRuns(pod.Size, size), writes...)
 	action := write(ResizedPod, delay, "resized the pod "+pod.Name+" in place", writes...).withResize(pod.Size, size)
 	if rs.podSizer.missedNotedSize(pod) && size.HasRequestsOf(rs.note.Size()) && !pod.CreationTimestamp.Time.Before(rs.note.ChangeTime()) {
 		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
 	}
+	// The agent may have to add a few Ki to the memory limit later, to make the kubelet update the pod's cgroup.
 	action.mayBeNudged = rs.fitter.withNudges(pod, pods.Memory, size[pods.Memory]) != size[pods.Memory]
 	action.isRescue = rs.isKilledAtItsLimit(pod) && raised[pods.Memory].Request > 0
 	action.isSizingOff = slices.ContainsFunc(pods.Resources, func(r pods.Resource) bool { return rs.isOff(r) && raised[r].Request > 0 })
@@ -313,6 +323,7 @@ func (rs *resizer) moveToLargerNodes() *Action {
 			return false
 		}
 		b, want := pod.constraint.budget, pod.Size.Resized(rs.target)
+		// b is the node or the quota that has limited the pod. The pod has outgrown a node if it would not fit there even alone.
 		hasOutgrown := b.Node() != "" && b.IsTooSmallFor(pod.Replica, want[b.Resource])
 		return hasOutgrown && rs.placement.checkLargestNode(want, rs.set.Nodes()) == nil
 	})
@@ -364,13 +375,14 @@ func (rs *resizer) shrinkFollowers() *Action {
 	})
 }
 
-// rescueAwaitsOnlyKubelets reports whether an urgent raise has been requested for all pods, so that only the kubelets have work left. The
-// rescue then need not wait for another rollout to end, which may last until a person promotes it. The new pods of that rollout get the
-// size from the note.
+// rescueAwaitsOnlyKubelets reports whether an urgent raise has been requested for all pods, so that only the kubelets have work left. Such
+// a raise (a rescue) then need not wait for another rollout to end, which may last until a person promotes it. The new pods of that rollout
+// get the size from the note.
 func (rs *resizer) rescueAwaitsOnlyKubelets() bool {
 	switch {
 	case !rs.isRescue(), !rs.note.IsStored():
 		return false
+	// Pods are missing, the number of replicas has yet to change, or the rollout is the agent's own.
 	case rs.set.CountMissing() > 0, rs.replicas != rs.Workload.Replicas, rs.isOwnRollout():
 		return false
 	default:

@@ -25,6 +25,9 @@ const (
 
 // templateChanger changes the size in the pod template, whose controller then replaces the pods. The agent prefers to resize pods in place,
 // so this is mostly for changes that cannot be made that way.
+//
+// The target is the size that the server's recommendation asks for. The note is the agent's annotation on the workload. It has the size for
+// new pods and, during the agent's own rollout, the template's earlier resources.
 type templateChanger struct {
 	*facts
 
@@ -36,6 +39,9 @@ type templateChanger struct {
 
 // rollOut writes the target into the template, so that the controller replaces all pods. It returns a refusal or a wait if that is not
 // allowed or not safe now. The argument says why the pods cannot be resized in place.
+//
+// It first rules out the workloads whose template the agent never changes. It then cuts the target to what new pods can get. If the
+// template has that size already, it waits for the rollout. Last, it checks that the pods may be replaced now.
 func (c *templateChanger) rollOut(why string) *Action {
 	w, declared := c.Workload, c.set.Declared()
 	need := "its pods have to be replaced (" + why + ")"
@@ -47,9 +53,10 @@ func (c *templateChanger) rollOut(why string) *Action {
 		}
 	}
 	switch {
+	// The memory request only follows the usage of the last day, which is not worth replacing pods.
 	case c.followsUsage():
 		return refuseForConstraint(model.NotInPlace, "its memory cannot be changed in place (%s)", why)
-	case w.Operated != nil:
+	case w.Operated != nil: // An operator would change the template back.
 		return refuse("its pods cannot be resized in place (%s), and its custom resource is not changed: %s", why, c.whyInPlace)
 	case w.Kind == pods.DaemonSet:
 		return refuse("its pods cannot be resized in place (%s), and the agent replaces no pods of a DaemonSet: set the size in its template", why)
@@ -69,6 +76,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 		// Keep the size during the rollout. The usage of quotas varies meanwhile, so a part that did not fit might only seem to fit.
 		newSize = inTemplate
 	}
+	// A quota, a node or another constraint allows no part of the change.
 	if constraint != nil && newSize == from && !w.RollingOut {
 		return constraint
 	}
@@ -88,7 +96,8 @@ func (c *templateChanger) rollOut(why string) *Action {
 	}
 	obstacle := cmp.Or(c.checkTemplateKept(), c.podSizer.checkScaleDown(), c.guard.checkController(), checkStrategy(w, why), c.guard.checkRestart(need), c.guard.checkRescueOver(need))
 	obstacle = cmp.Or(obstacle, c.guard.checkFieldOwnership(c.templateResources()))
-	// A pod is unschedulable for another reason than its size. The rollout would hang, and the agent evicts no replica meanwhile.
+	// Do not start a rollout while a pod is unschedulable for another reason than its size. The rollout would hang, and during a rollout
+	// the agent evicts no replica.
 	if !c.note.IsRollingOut() && c.findPod((*replica).IsBarredFromNodes) != nil {
 		obstacle = cmp.Or(obstacle, c.guard.checkScheduled())
 	}
@@ -100,7 +109,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 	return cmp.Or(obstacle, change.withResize(inTemplate, newSize))
 }
 
-// checkTemplateKept refuses if another program has undone the agent's last change of the template.
+// checkTemplateKept refuses if another program, such as Argo CD, has recently undone the agent's last change of the template.
 func (c *templateChanger) checkTemplateKept() *Action {
 	written := c.Workload.Annotations[sizeAnnotation]
 	hasWrittenSize := func(container *corev1.Container) bool { return sizeText(pods.SizeOf(container.Resources)) == written }
@@ -123,7 +132,8 @@ func checkStrategy(w *pods.Workload, why string) *Action {
 }
 
 // updateTemplate copies the size of the pods into the template if that restarts nothing, which is so with the update strategy OnDelete. A
-// request that follows the load stays in the note (the agent's annotation), because each of its changes would add a revision.
+// request that follows the load stays in the note (the agent's annotation), because each of its changes would add a revision of the
+// workload.
 func (c *templateChanger) updateTemplate() *Action {
 	declared := c.set.Declared()
 	switch {
@@ -176,7 +186,7 @@ func (c *templateChanger) changeTemplate(size pods.Size) []Write {
 //
 // Only the note remembers those resources, and whoever may edit the workload can write any size into the note. So a size above what the
 // service is known to have had needs two more checks. The template must be as the agent has left it, or else the result is false. And the
-// write gets From and To, so that it is made only if a new pod would be admitted with the size.
+// write's fields From and To are set, which makes the agent first check by a dry run that a new pod would be admitted with the size.
 func (c *templateChanger) restoreTemplate() (SetTemplate, bool) {
 	rollback := c.note.Rollback()
 	template, restored := c.setTemplate(rollback.Resources, rollback.Revision), pods.SizeOf(rollback.Resources)
@@ -195,8 +205,8 @@ func (c *templateChanger) restoreTemplate() (SetTemplate, bool) {
 }
 
 // setTemplate returns the agent's part of the template, for server-side apply: the resources of the container, and of the init containers
-// that follow its size. It repeats the other containers that the agent has changed before, as server-side apply would otherwise remove
-// their resources.
+// that were declared with the same size and therefore follow it. It repeats the other containers that the agent has changed before, as
+// server-side apply would otherwise remove their resources.
 func (c *templateChanger) setTemplate(resources corev1.ResourceRequirements, revision string) SetTemplate {
 	lists, spec, following := map[string][]any{}, &c.Workload.Template.Spec, c.ownFollowers()
 	for _, container := range slices.Concat(spec.InitContainers, spec.Containers) {

@@ -16,6 +16,10 @@ const schedulerBackoff = 10 * time.Second
 // roomChecker checks whether a size fits on nodes, under ResourceQuotas and within LimitRanges. The package room computes what is free. The
 // roomChecker adds which other replicas need a share of that, such as those that have yet to start. Each check returns nil if the size
 // fits, and otherwise an Action that names the obstacle.
+//
+// Room is free capacity, and a budget is one node or one entry of a quota. nextSize is the size that the agent's webhook gives to new pods.
+// It comes from the note, the agent's annotation on the workload, which also has the template's size and the earlier sizes (fallbacks) that
+// new pods get if they cannot start.
 type roomChecker struct {
 	*facts
 
@@ -38,6 +42,7 @@ func (b *roomChecker) checkRoom(pod *replica, raise room.Raise) *Action {
 	}
 	if b.Workload.RollingOut && b.set.LacksPod() { // The rollout may need one pod more than the workload has replicas.
 		resize.Missing.Count = max(1, resize.Missing.Count)
+		// The agent has just lowered this pod to free the quota for the rollout. Raising it again would undo that.
 		if raise.Resource == pods.Memory && raise.To.Request > raise.From.Request && b.hasGivenRaiseBack(pod) {
 			return wait(PollInterval, "the pod %s has given its raise back, so that its rollout can start a pod", pod.Name)
 		}
@@ -47,7 +52,7 @@ func (b *roomChecker) checkRoom(pod *replica, raise room.Raise) *Action {
 		resize.SharesWith = func(other *pods.Replica) bool {
 			isOnFullNode := other.Spec.NodeName != pod.Spec.NodeName && b.account().HasLessThan(other, pods.Memory, b.unit(pods.Memory))
 			isHeldBack := b.checkEarlierRelease(newReplica(other), pods.Memory, raise.To) != nil
-			// A pod on a full node or of an earlier release could not use its share.
+			// A pod could not use its share if its node is full, or if it is from an earlier template that has not needed this much.
 			return isShortOfMemory(other, b.now) && !isOnFullNode && !isHeldBack
 		}
 	} else if obstacle := b.checkRoomForAll(b.set.Replicas, raise); obstacle != nil {
@@ -81,6 +86,8 @@ func (b *roomChecker) returningPods() room.AbsentReplicas {
 	if room.MayPreempt(b.sampleNewPod().Pod) {
 		returning.Size = b.nextSize()
 	}
+	// A missing replica is expected back for a while after it went missing. That time is longer if the note has changed the size, because
+	// the agent may have to try each fallback. It is also expected while a pod is terminating (set.Others), and just after a fallback.
 	awaitedFor := schedulerBackoff
 	if b.note.Size() != b.note.Template() {
 		awaitedFor = maxFallbackTime
@@ -90,13 +97,14 @@ func (b *roomChecker) returningPods() room.AbsentReplicas {
 		returning.Count = min(b.set.CountMissing(), max(1, int64(b.set.Others)))
 	}
 	for _, pod := range b.pods {
+		// A pod without a node counts if the scheduler may not have tried its present size yet, or if it may still get a smaller size.
 		isUntried := min(b.since(pod.CreationTimestamp.Time), b.since(pod.AgentResizeTime)) < schedulerBackoff
 		mayFallBack := returning.Least.IsBelow(pod.Size) || b.isPendingWithRaiseAbove(pod, returning.Size)
 		if pod.Spec.NodeName == "" && (isUntried || mayFallBack) {
 			returning.Count++
 		}
 	}
-	if b.note.UnfinishedEviction() != nil { // The ledger already keeps room for the pod that the agent has evicted, on its old node.
+	if b.note.UnfinishedEviction() != nil { // Room is kept already for the pod that the agent has evicted, on its old node.
 		returning.Count = max(0, returning.Count-1)
 	}
 	return returning
@@ -117,7 +125,8 @@ func (b *roomChecker) checkRoomForAll(replicas []*pods.Replica, raise room.Raise
 
 // countExtraRolloutPods returns how many pods beyond its replicas the workload's next rollout needs, which is 0 or 1. A rollout that allows
 // no unavailable pod has to create one first. The result is 0 if the quotas admit no such pod even now, or if the rollout has created it
-// already. A rollout that is under way needs one in any case, as the pod that it has removed last may still count against the quota.
+// already. A rollout that is under way needs the extra pod whatever the quotas admit now, as the pod that it has removed last may still
+// count against the quota.
 func (b *roomChecker) countExtraRolloutPods() int64 {
 	if !b.Workload.NeedsSurge || len(b.pods) > int(b.Workload.Replicas) {
 		return 0
@@ -172,6 +181,7 @@ func (b *roomChecker) checkSuccessorNodes(r pods.Resource, current, want pods.Si
 func (b *roomChecker) checkLimitRanges(pod *replica, r pods.Resource, amount pods.Amount) *Action {
 	for _, limitRange := range b.requireConstraints().LimitRanges {
 		for _, item := range limitRange.Spec.Limits {
+			// Check what the LimitRange would see: the container with the defaults filled in, or the whole pod.
 			effective := pods.Amount{Request: cmp.Or(amount.Request, r.In(item.DefaultRequest)), Limit: cmp.Or(amount.Limit, r.In(item.Default))}
 			if item.Type == corev1.LimitTypePod {
 				effective = pod.Total(r, amount)

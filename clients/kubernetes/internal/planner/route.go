@@ -12,16 +12,20 @@ import (
 )
 
 // router decides which part of a recommendation is applied, and by which route: to the pods in place, or through a field of an operator's
-// custom resource. It removes from the target what must not change, and records why. It runs before the target becomes the service's goal.
+// custom resource. It removes from the target what must not change, and records why. The target is the size that the server asks for, and
+// rt.current is the size from which the server computed it. An empty amount in the target leaves that resource as it is, and rt.unapplied
+// is the reason that the agent reports in the end.
 type router struct{ *planner }
 
 // chooseTarget decides which part of the recommendation is applied, and by which route.
 func (rt router) chooseTarget() {
 	rt.dropAutoscaledResources()
 	rt.keepCPUOfImmovablePods()
+	// A memory request that only follows the usage of the last day is not worth a restart.
 	if rt.followsUsage() && pods.RestartsFor(rt.sampleNewPod().Container, pods.Memory) {
 		rt.target[pods.Memory], rt.unapplied = pods.Amount{}, refuseForConstraint(model.NotInPlace, "its resizePolicy restarts it for each change of memory")
 	}
+	// There is a choice of routes only if the workload belongs to a custom resource and is not scaled to zero.
 	if rt.Workload.Operated != nil && !rt.Workload.IsAsleep() {
 		rt.chooseRoute()
 	}
@@ -41,6 +45,7 @@ func (rt router) dropAutoscaledResources() {
 		}
 		var dropped pods.Size
 		dropped[r], rt.target[r] = rt.target[r], pods.Amount{}
+		// Report the autoscaler only if a pod, or the next pod of a workload without replicas, lacks the dropped request.
 		nextPodDiffers := rt.Workload.IsAsleep() && !rt.nextSize().HasRequestsOf(dropped)
 		if nextPodDiffers || rt.findPod(func(pod *replica) bool { return !pod.Size.HasRequestsOf(dropped) }) != nil {
 			rt.unapplied = cmp.Or(rt.unapplied, refuse("the HorizontalPodAutoscaler %s scales by the utilization of %s, which is therefore not changed: "+
@@ -49,8 +54,9 @@ func (rt router) dropAutoscaledResources() {
 	}
 }
 
-// keepCPUOfImmovablePods does not let the CPU follow the load down if a pod cannot move to another node and there is a node autoscaler. The
-// autoscaler would remove the freed capacity or fill it with other pods, and the pod would starve when the load returns.
+// keepCPUOfImmovablePods does not lower the CPU request while the load is low if a pod cannot move to another node and there is a node
+// autoscaler. The autoscaler would remove the freed capacity or fill it with other pods, and the pod would starve when the load returns. A
+// size that a person has pinned is applied all the same.
 func (rt router) keepCPUOfImmovablePods() {
 	if !rt.hasFollowingCPU() || !rt.lowers(pods.CPU) || model.Adjustment(rt.Recommendation, size.CPU).GetCause() == reason.Pinned {
 		return
@@ -68,6 +74,7 @@ func (rt router) keepCPUOfImmovablePods() {
 	}
 }
 
+// keepOnlyRaises removes all resources from the target that it does not raise.
 func (rt router) keepOnlyRaises() {
 	for _, r := range pods.Resources {
 		if !rt.raises(r) {
@@ -81,7 +88,7 @@ func (rt router) keepOnlyRaises() {
 func (rt router) chooseRoute() {
 	f, obstacle := rt.findField()
 	switch {
-	case obstacle != nil:
+	case obstacle != nil: // The field cannot be read. Only a rescue, an urgent raise as after an OOM kill, goes on.
 		rt.raiseInPlace(obstacle)
 		if !rt.isRescue() {
 			rt.target, rt.unapplied = pods.Size{}, obstacle
@@ -91,15 +98,18 @@ func (rt router) chooseRoute() {
 		rt.whyInPlace = fmt.Sprintf("the %s has no field for the container %s", rt.Workload.Resource(), rt.Container)
 		return
 	}
+	// rt.Admitted is the recommendation that began the change in progress.
 	changesSize := !pods.SizeFromAPI(rt.Admitted.GetCurrent(), nil).HasRequestsOf(pods.SizeFromAPI(rt.Admitted.GetTarget(), nil))
 	if _, err := pods.HandedOver(f.Object); err != nil && changesSize && !rt.isRescue() {
-		// The hand-over annotation is invalid. Its author wants the field changed, and has to learn why that does not happen.
+		// The annotation that lets the agent change a field which a tool such as Helm has applied is invalid. Its author wants the field
+		// changed, and has to learn why that does not happen.
 		rt.unapplied = refuse("%s stays: %v", f, err)
 	}
 	if rt.current.HasRequestsOf(rt.target) { // Only the replicas change, or the pods have their size by now.
 		rt.target = pods.Size{}
 		return
 	}
+	// A change of the field replaces the pods. That is too slow for a rescue, and too disruptive for CPU that follows the load.
 	if obstacle := rt.fieldChanger.checkMayUseField(f); obstacle != nil || rt.isRescue() || rt.followsLoad() {
 		rt.whyInPlace = cmp.Or(obstacle.reason(), "the change is meant to be made in place")
 		return
@@ -109,8 +119,9 @@ func (rt router) chooseRoute() {
 	shared := rt.sharedField.sharedTarget(inField)
 	newSize, whyKept := inField.Resized(shared), rt.sharedField.explainNotLowered(f, shared)
 	switch {
-	case whyKept != nil && !rt.current.IsBelow(rt.target):
+	case whyKept != nil && !rt.current.IsBelow(rt.target): // Another service needs the present size, and the target raises nothing.
 		rt.raiseInPlace(whyKept)
+	// Another service of the field does not allow that its pods are replaced.
 	case newSize != inField && rt.sharedField.checkMembers(f).isRefusal():
 		rt.raiseInPlace(rt.sharedField.checkMembers(f))
 	case rt.roomChecker.checkSuccessorNodes(pods.Memory, inField, newSize) != nil:
@@ -135,9 +146,9 @@ func (rt router) raiseInPlace(obstacle *Action) {
 	rt.keepOnlyRaises()
 }
 
-// narrowTargetToField handles a field that has the right size already. It lowers nothing below what the services of that field need. If the
-// agent has written the field and the operator may still be replacing pods, the change waits for the operator. Otherwise the operator has
-// no reason to replace them, as after earlier resizes in place, and they are resized in place.
+// narrowTargetToField handles a field that has the right size already. shared is the largest size that any service of the field needs. The
+// target lowers nothing below that size. If the agent has written the field and the operator may still be replacing pods, the change waits
+// for the operator. Otherwise the operator has no reason to replace them, as after earlier resizes in place, and they are resized in place.
 func (rt router) narrowTargetToField(f *sizeField, shared pods.Size) {
 	for _, r := range pods.Resources {
 		switch {
@@ -165,7 +176,7 @@ func (rt router) chooseReplicas() {
 		return
 	case isSidecar: // The main container's service decides.
 		return
-	case w.Kind == pods.DaemonSet, w.IsAsleep():
+	case w.Kind == pods.DaemonSet, w.IsAsleep(): // The nodes decide the number, or the workload is scaled to zero.
 		return
 	}
 	rt.replicas = target
@@ -179,6 +190,7 @@ func (rt router) chooseReplicas() {
 		}
 		return
 	}
+	// A custom resource may also delete volumes or allow that, and may need more than one replica, such as for a failover.
 	deletesVolumes, least, isAllowed := w.DeletesVolumes, int32(1), kube.MayDeleteVolumes(w.Annotations)
 	if resource := w.Resource(); resource != nil {
 		if field, _ := resource.Replicas(w.Operated.WorkloadObject); field != nil {

@@ -13,8 +13,8 @@ import (
 // replicasAnnotation on a workload says how the agent last changed its number of replicas.
 const replicasAnnotation = "tidemark.dev/replicas"
 
-// scaler changes the number of replicas to the one that the router has chosen, in the workload or in its operator's custom resource. It
-// refuses if something else controls that number, such as a HorizontalPodAutoscaler or Helm.
+// scaler changes the number of replicas to s.replicas, which is as much of the recommended number as is allowed, in the workload or in its
+// operator's custom resource. It refuses if something else controls that number, such as a HorizontalPodAutoscaler or Helm.
 type scaler struct {
 	*facts
 
@@ -22,10 +22,12 @@ type scaler struct {
 	explainer *explainer
 }
 
-// checkReplicasOwnership refuses if a deployer, such as Helm, has applied the number of replicas and has not handed it over to the agent.
-// If a hand-over would not help, because something else forbids the change too, it returns nil, and scale reports that reason.
+// checkReplicasOwnership refuses if a deployer, such as Helm, has applied the number of replicas and no annotation allows the agent to
+// change it anyway. If that annotation would not help, because something else forbids the change too, it returns nil, and scale reports
+// that reason.
 func (s *scaler) checkReplicasOwnership() *Action {
 	w := s.Workload
+	// The number is either in the workload itself or, if an operator manages the workload, in a field of its custom resource.
 	if w.Operated == nil && s.guard.checkController() == nil {
 		return s.guard.checkFieldOwnership(w.ReplicaCount())
 	}
@@ -37,7 +39,8 @@ func (s *scaler) checkReplicasOwnership() *Action {
 	return nil
 }
 
-// addReplicasFirst scales out before the pods are resized, if the pods get smaller or the only replica may have to restart.
+// addReplicasFirst scales out before the pods are resized, if the pods get smaller or the only replica may have to restart. Smaller pods
+// can carry the load only together with the new replicas, and a restart of the only replica would be an outage.
 func (s *scaler) addReplicasFirst() *Action {
 	mayRestartOnlyReplica := s.Workload.Replicas == 1 && s.Recommendation.GetDisruption() == rolling
 	needsMoreReplicas := mayRestartOnlyReplica || s.findPod(func(pod *replica) bool { return pod.Size.IsAbove(pod.Wanted) }) != nil
@@ -56,7 +59,9 @@ func (s *scaler) scale() *Action {
 	autoscalers := s.requireConstraints().Horizontal
 	// An autoscaler is independent unless it follows Tidemark's recommendation through KEDA.
 	independent := slices.IndexFunc(autoscalers, func(a kube.Autoscaler) bool { return !a.Follows })
+	// evaluated is the number of replicas from which the server has computed the recommendation.
 	change, evaluated := fmt.Sprintf("from %d to %d", w.Replicas, replicas), s.Recommendation.GetCurrent().GetReplicas()
+	// A constraint, such as a full node, has left a pod below the recommended size.
 	isRaiseIncomplete := s.explainer.explainUnapplied() != nil && s.findPod(func(pod *replica) bool { return pod.Size.IsBelow(s.target) }) != nil
 	switch {
 	case s.guard.checkNoOtherChange() != nil:
@@ -79,6 +84,7 @@ func (s *scaler) scale() *Action {
 	}
 	action := write(Scaled, PollInterval, "scaled "+change+" replicas", SetReplicas{replicas, pods.RecordChange(replicasAnnotation, change, s.now)})
 	action = action.withScaling(w.Replicas, replicas)
+	// The agent has made this very change before, so somebody has undone it. If that was a program, it would do so again.
 	if w.Annotations[replicasAnnotation] == change {
 		return cmp.Or(checkNotUndone(w, "replicas", replicasAnnotation), action)
 	}
@@ -108,6 +114,7 @@ func (s *scaler) scaleWithOperator(replicas int32, change string) *Action {
 			obstacle = cmp.Or(obstacle, refuse("%s also sets the replicas of the %s: leave replicas out of its policy", field, w))
 		}
 	}
+	// As in scale, do not repeat a change that another program has undone.
 	if last := note.ReadFieldChange(o, field); last != nil && last.Replicas == change {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(o, field, last))
 	}

@@ -13,6 +13,8 @@ import (
 // One field of a custom resource may set the size of several services (containers of workloads). For example, each host of a ClickHouse
 // cluster is a StatefulSet of its own with its own recommendation, but all take their size from one pod template. These services are the
 // members of the field. The field has to be large enough for the busiest member, and a change of it replaces the pods of all members.
+//
+// Each member has its own recommendation, with the current size from which it was computed and the target that it asks for.
 
 // sharedField computes the size that all members of a field need, and checks that all of them allow a change.
 type sharedField struct{ *facts }
@@ -53,6 +55,7 @@ func (s *sharedField) checkMayReplacePods(member *planner) *Action {
 			peers += w.Replicas
 		}
 	}
+	// The operator cannot replace the pods without an outage, but the member's policy allows only a rolling restart.
 	if why := s.Workload.Resource().Downtime(); why != "" && member.Recommendation.GetDisruption() == rolling {
 		return refuse("the operator would replace its pods with an outage (%s), which takes `disruption: restart`", why)
 	}
@@ -99,10 +102,10 @@ func (s *sharedField) checkMembersStable(f *sizeField, from, to pods.Size) *Acti
 		obstacle := m.guard.checkNoOtherChange()
 		if from.IsAbove(to) {
 			obstacle = cmp.Or(obstacle, m.guard.checkPodsStable(), m.podSizer.checkEvaluated(), m.sharedField.checkFieldEvaluated(from, to))
-		} else if !m.allows(restart) {
+		} else if !m.allows(restart) { // A raise need not wait for ready pods if the policy allows an outage anyway.
 			obstacle = cmp.Or(obstacle, m.guard.checkPodsStable())
 		}
-		if obstacle != nil && m.facts != s.facts {
+		if obstacle != nil && m.facts != s.facts { // The obstacle is another member's, so name that member.
 			return wait(obstacle.Delay, "the %s shares %s: %s", m.Workload, f, obstacle.Reason)
 		}
 		if obstacle != nil {
@@ -115,6 +118,7 @@ func (s *sharedField) checkMembersStable(f *sizeField, from, to pods.Size) *Acti
 // checkFieldEvaluated makes a decrease of the field wait if the field has been raised since the member's recommendation was computed.
 func (s *sharedField) checkFieldEvaluated(from, to pods.Size) *Action {
 	for _, r := range pods.Resources {
+		// If the agent has sized the member without the field, the field differs from the current size for that reason, and proves nothing.
 		wasRaised := from[r].Request > s.current[r].Request && s.givenInPlace(r) == 0
 		if to[r].Request < from[r].Request && wasRaised {
 			return wait(BlockedInterval, "it is not scaled down, as the custom resource has more %s than was evaluated", r)
@@ -126,6 +130,7 @@ func (s *sharedField) checkFieldEvaluated(from, to pods.Size) *Action {
 // givenInPlace returns the highest request that the agent has given the member without changing the field, by a resize or through the
 // webhook. It returns 0 if there is none.
 func (s *sharedField) givenInPlace(r pods.Resource) (request int64) {
+	// The note, the agent's annotation on the workload, has the size that the webhook gives to new pods.
 	if s.note.Size()[r] != s.note.Template()[r] {
 		request = s.note.Size()[r].Request
 	}
@@ -137,8 +142,9 @@ func (s *sharedField) givenInPlace(r pods.Resource) (request int64) {
 	return request
 }
 
-// neededRequest returns the request that the member needs the field to have. A target that is no raise may date from before the field was
-// lowered. Such a target therefore counts only up to the field's request, or up to what the agent has given the member in place.
+// neededRequest returns the request that the member needs the field to have. declared is the field's present request, which a member
+// without a target keeps. A target that is no raise may date from before the field was lowered. Such a target therefore counts only up to
+// the field's request, or up to what the agent has given the member in place.
 func (s *sharedField) neededRequest(r pods.Resource, declared int64) int64 {
 	switch target := s.target[r].Request; {
 	case target == 0:
@@ -171,9 +177,10 @@ func (s *sharedField) sharedTarget(present pods.Size) (shared pods.Size) {
 // explainNotLowered returns why the field is not lowered although this service's target is lower. It returns nil if the field is lowered,
 // or if the target lowers nothing.
 //
-// The server's brake limits how many services are scaled down within an hour. The result is usually a refusal, which frees this service's
-// place under the brake for another service. The field is then lowered for all members when the last of them gets a lower target. The
-// result is a wait only if the other member is itself waiting for the brake, because both need their places at the same time.
+// The server limits how many services are scaled down within an hour, which is called the brake. The result is usually a refusal, so that
+// this service no longer counts against that limit and another can be scaled down. The field is then lowered for all members when the last
+// of them gets a lower target. The result is a wait only if the other member is itself waiting for the brake, because the field can be
+// lowered only while the brake lets both through.
 func (s *sharedField) explainNotLowered(f *sizeField, shared pods.Size) (obstacle *Action) {
 	for _, r := range pods.Resources {
 		switch {

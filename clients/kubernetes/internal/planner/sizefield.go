@@ -15,8 +15,11 @@ import (
 )
 
 // An operator takes the size of its pods from a field of its custom resource, such as spec.resources. For an operator that the agent is set
-// up to work with, a lasting change goes into that field, and the operator then replaces the pods. Urgent raises are made in place first,
-// and the field gets them later.
+// up to work with, an ordinary change (neither urgent nor temporary) goes into that field, and the operator then replaces the pods. Urgent
+// raises are made in place first, and the field gets them later.
+//
+// One field may set the size of several workloads. The containers that it sizes are called its members. The target is the size that the
+// server asks for, and current is the size from which the server computed that target.
 
 // maxOperatorDelay is how long the agent waits for an operator that shows no rollout to replace the pods. After that time, the agent
 // resizes them in place.
@@ -26,8 +29,8 @@ const maxOperatorDelay = 10 * time.Minute
 type sizeField struct {
 	*operator.Field
 
-	declared corev1.ResourceRequirements
-	last     *note.FieldChange // nil if the agent has not changed the field
+	declared corev1.ResourceRequirements // what the field says now
+	last     *note.FieldChange           // nil if the agent has not changed the field
 }
 
 // fieldChanger changes the size in a custom resource, whose operator then replaces the pods.
@@ -51,7 +54,7 @@ func (f *sizeField) isAsRecorded() bool {
 }
 
 // checkMayUseField refuses a change through the field if the operator must not replace the pods. It also refuses if a deployer, such as
-// Helm, owns the field, or the field of an init container whose size follows this container's.
+// Helm, owns the field, or the field of an init container that was declared with this container's size, and therefore changes with it.
 func (c *fieldChanger) checkMayUseField(f *sizeField) *Action {
 	obstacle := c.guard.checkFieldOwnership(pods.ResourcesIn(f.Field))
 	for _, container := range c.followerNames() {
@@ -97,18 +100,21 @@ func (c *fieldChanger) changeField(f *sizeField) *Action {
 }
 
 // copyRaiseToField writes into the field a raise that the pods have got in place, such as after an OOM kill. That replaces the pods, so it
-// waits until the raise is rescueDelay old and the policy allows a rolling restart. It does not write the raise again after the field has
-// been reverted.
+// waits until the killed pod has had time to recover (rescueDelay) and the policy allows a rolling restart. It does not write the raise
+// again after somebody has reverted the field, as a sync from Git does. The note, the agent's annotation on the workload, has both the
+// raised size and the field's size from before the raise.
 func (c *fieldChanger) copyRaiseToField() *Action {
 	f, _ := c.findField()
 	if f == nil || !c.note.IsStored() || c.hasActiveChange {
 		return nil
 	}
+	// The policy has to allow restarts and raises of memory, and must not have turned changes off.
 	if !c.allows(rolling) || !c.isSized(pods.Memory) || HasReason(c.Recommendation, reason.Off, reason.ObserveOnly) {
 		return nil
 	}
 	noted, declared := c.note.Size(), pods.SizeOf(f.declared)
 	isReverted := c.note.IsOrigin(declared)
+	// CPU that follows the load changes too often to replace pods for it.
 	isRaised := noted[pods.Memory].Request > declared[pods.Memory].Request ||
 		(noted[pods.CPU].Request > declared[pods.CPU].Request && !c.followsLoad())
 	isStable := noted.HasRequestsOf(c.current) && noted.HasRequestsOf(c.target) // The server has seen the raise, and asks for nothing else.
@@ -120,6 +126,7 @@ func (c *fieldChanger) copyRaiseToField() *Action {
 		return nil
 	}
 	action := cmp.Or(c.checkMayUseField(f), c.changeField(f))
+	// Nobody waits for this change, so a wait or a refusal is not reported. Try again later.
 	if action != nil && action.Outcome != Change {
 		c.revisitAfter(max(action.Delay, BlockedInterval))
 		return nil
@@ -155,6 +162,7 @@ func (c *fieldChanger) checkField(f *sizeField, from, to pods.Size) *Action {
 	if f.last != nil && !f.isAsRecorded() {
 		obstacle = cmp.Or(obstacle, checkFieldNotUndone(c.Workload.Operated, f.Field, f.last))
 	}
+	// The record of the last change says that this size has recently failed.
 	if f.last != nil && !f.last.MayTry(to, c.now) {
 		obstacle = cmp.Or(obstacle, refuse("%s: %s", f, f.last.DescribeFailure()))
 	}

@@ -39,20 +39,21 @@ func (s *Service) HasKilledPod() bool {
 	})
 }
 
-// Snapshot is everything that a decision depends on.
+// Snapshot is everything that the planner needs to decide the agent's next action for a service. The agent passes it to Next, executes the
+// action, and takes a new snapshot. One such round is a step.
 type Snapshot struct {
 	Service
 
-	// Admitted is the recommendation, or the part of one, that the limit on the rate has admitted and that has no outcome yet. It counts
-	// as far as the newest recommendation has the same target.
+	// Admitted is the change in progress: the recommendation, or the part of one, that has passed the agent's rate limit and has been
+	// neither applied nor refused yet. A part of it counts only while the newest recommendation still asks for the same amount.
 	Admitted *tidemarkv1.Recommendation
 	// IsLeaving says that the workload has opted out, or that its namespace is no longer the agent's. It has no recommendation then.
 	IsLeaving bool
 
 	Agent      Agent
-	History    History                   // from the last Decision
+	History    History                   // what the planner asked the agent to remember at the last step
 	Main       string                    // the workload's main container, if it is known
-	IsReported bool                      // a source reports the service's size, so the agent does not
+	IsReported bool                      // a source of metrics tells the server the size, so the agent does not
 	Cgroups    map[types.UID]pods.Cgroup // of the pods whose memory limit may not be in force
 	// PodRecommendations are the latest ones of all services in the workload's pods, by container.
 	PodRecommendations map[string]*tidemarkv1.Recommendation
@@ -62,13 +63,15 @@ type Snapshot struct {
 	IsJustTurnedOff bool
 	// LastNewPod is when the webhook was last called for a new pod of the workload. It may be zero.
 	LastNewPod time.Time
-	LoanPauses *room.LoanPauses // where no CPU is lent; it may be nil
-	// Constraints is nil in a snapshot from the agent's caches. See Decision.NeedsConstraints.
+	// LoanPauses lists the nodes and quotas where no pod may have temporary CPU, because another pod needs the capacity. It may be nil.
+	LoanPauses *room.LoanPauses
+	// Constraints is nil in a snapshot from the agent's caches. If the planner needs them, it says so, and the agent reads them and calls
+	// Next again.
 	Constraints *Constraints
 	// Rejections are the API server's answers to the writes that it has rejected in this step, by Write.ID. The agent calls Next
 	// again after each, so that the planner can choose another action.
 	Rejections map[string]error
-	// Answers are those to the questions of this step. See Decision.Questions.
+	// Answers are the results of the dry runs that the planner has asked for in this step, to learn which size a pod is admitted with.
 	Answers []AnsweredQuestion
 	// SizeRecords are what the agent remembers of the pods that it has resized.
 	SizeRecords map[types.UID]pods.SizeRecord
@@ -79,15 +82,15 @@ type Agent struct {
 	// Started is when it began to watch the cluster, or took over from another replica. It is zero for an agent that is only called to
 	// apply recommendations.
 	Started        time.Time
-	Pause          agent.Pause
+	Pause          agent.Pause // why the agent makes no changes at the moment, if it is paused
 	Webhook        Webhook
-	ForceConflicts bool
+	ForceConflicts bool // it may change fields that Helm or another controller manages
 	DryRun         bool
 	MayPatchPods   bool      // in the namespace of the workload
 	LargestNode    pods.Size // what a cluster autoscaler can add, as requests; empty if it is not stated
 }
 
-// Webhook is the state of the admission webhook, which gives new pods the noted size.
+// Webhook is the state of the admission webhook, which gives new pods the size that the agent has stored in an annotation of the workload.
 type Webhook int
 
 // The states of the webhook.
@@ -97,6 +100,7 @@ const (
 	WebhookRegistered
 )
 
+// watches reports whether the agent watches the cluster, as opposed to only being called to apply recommendations.
 func (a Agent) watches() bool { return !a.Started.IsZero() }
 
 // IsStarting reports whether the agent may not have seen all services yet.
@@ -109,24 +113,24 @@ func IsStopped(pause agent.Pause) bool {
 	return pause == agent.PausedByToggle || pause == agent.PausedByStopFile
 }
 
-// Constraints is what the agent reads only when it may have to write. What it has no permission for is empty.
+// Constraints is what the agent reads only when it may have to write. A field is empty if the agent has no permission to read it.
 type Constraints struct {
 	Horizontal []kube.Autoscaler // of the workload
 	Vertical   *kube.Autoscaler  // one that resizes its pods, or nil
 
 	LimitRanges []corev1.LimitRange
 	Quotas      []corev1.ResourceQuota
-	Nodes       []corev1.Node // nil if a rescue goes on although they could not be read
-	// Neighbours are the pods that the agent knows of on the nodes of the workload's pods or, with HasAllNodes, on all nodes. It knows
-	// of those in other namespaces than its own only with SeesAllPods.
+	Nodes       []corev1.Node // nil if they could not be read, and an urgent raise goes on without them
+	// Neighbours are the pods that the agent knows of on the nodes of the workload's pods or, with HasAllNodes, on all nodes. Unless
+	// SeesAllPods is true, the agent knows only the pods of the namespaces that it works in.
 	Neighbours               []*room.Neighbour
 	HasAllNodes, SeesAllPods bool
-	Kept                     []room.KeptRoom   // for the evicted pods of all other services
-	Departed                 []*room.Neighbour // see room.Inventory
-	Volumes                  map[string]Volume // by the name of their claim; see Decision.NeedsVolumes
+	Kept                     []room.KeptRoom   // capacity to leave free for the evicted pods of all other services
+	Departed                 []*room.Neighbour // pods that were just deleted, and whose replacements will need their quota
+	Volumes                  map[string]Volume // by the name of their claim; only those that the planner has asked for
 	// ScaleUps says when a cluster autoscaler began to add a node, by the pod that waits for it. It is nil if that is unknown.
 	ScaleUps map[types.UID]time.Time
-	// FailedCreates are the Events by which controllers say that a pod was refused. They are read only if the workload lacks one.
+	// FailedCreates are the Events by which controllers say that a pod was refused. They are read only if the workload lacks a pod.
 	FailedCreates []corev1.Event
 	// Declared has the container's size in the templates from which the pods were made. It is read only if some may be outdated.
 	Declared map[types.UID]pods.Size
@@ -137,12 +141,12 @@ type Constraints struct {
 	DisruptionBudgets    []policyv1.PodDisruptionBudget
 	DisruptionBudgetsErr error // why they are unknown
 
-	// Err says which of the above could not be read, except for the budgets. Only a rescue goes on without them, and it then takes
-	// nothing away and leaves the replicas alone.
+	// Err says which of the above could not be read, except for the PodDisruptionBudgets. Only an urgent raise, as after an OOM kill, goes
+	// on without them, and it then takes nothing away and leaves the replicas alone.
 	Err error
 
 	Siblings []*pods.Workload // the other workloads of its custom resource
-	Members  []Service        // the other services whose size its field sets; see SharedContainers
+	Members  []Service        // the other services whose size is set by the same field of that resource
 }
 
 // Volume is the PersistentVolume of a claim.

@@ -9,12 +9,13 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// Beyond its lasting size, a pod may have extra CPU for a while: temporary CPU during a surge of load, or a boost while it starts. Both are
-// loans, which the agent takes back when another pod needs the room. For example, a pod with 1 core gets 3 during a surge, and returns to 1
-// afterwards.
+// Beyond its ordinary size, which is called lasting here, a pod may have extra CPU for a while: temporary CPU during a surge of load, or a
+// boost while it starts. Both are loans, which the agent takes back when another pod needs the room. For example, a pod with 1 core gets 3
+// during a surge, and returns to 1 afterwards.
 //
 // Only the lender (this file) and the booster (boost.go) act on extra CPU. All other parts of the planner see the recommendation and the
-// pods without it, so they can neither store it as the service's size nor restart a pod for it.
+// pods without it, so they can neither store it as the service's size nor restart a pod for it. The field CPU of a pod is its whole amount,
+// and Size has only the lasting part.
 
 const (
 	// retryFullNode is how long the agent waits before it asks a node again that had no room. retrySeenNode is the shorter wait of an agent
@@ -25,7 +26,7 @@ const (
 
 // temporaryCPU is the CPU of a recommendation with its temporary part.
 type temporaryCPU struct {
-	current, target pods.Amount
+	current, target pods.Amount // what the server has seen, and what it asks for
 	lasting         pods.Amount // what pods return to
 
 	isActive     bool // pods may have temporary CPU, or are to get some
@@ -54,12 +55,15 @@ func (l *lender) wantedCPU(pod *replica) pods.Amount {
 	if !t.isActive {
 		return want
 	}
+	// Leave the CPU that a person has set, if the server asks for no change or did not know of that resize yet.
 	isSetByPerson := pod.OtherResizeTime.After(pod.AgentResizeTime) && want != want.MovedTo(t.current)
 	if isSetByPerson && (t.current == t.target || l.wasResizedSinceEvaluation(pod)) {
 		return want
 	}
-	lent := want.MovedTo(cmp.Or(l.note.Goal().LentCPU, t.clampToChange(want))) // Without a note, a pod keeps what it has got so far.
-	if !l.isSized(pods.CPU) {
+	// lent is the whole CPU that pods should have by now. The note, the agent's annotation on the workload, stores it. Without a note, a
+	// pod keeps what it has got so far. MovedTo adapts an amount to the pod, without adding or removing a limit.
+	lent := want.MovedTo(cmp.Or(l.note.Goal().LentCPU, t.clampToChange(want)))
+	if !l.isSized(pods.CPU) { // The policy allows no raises, so nothing is lent.
 		lent = want.MovedTo(t.lasting)
 	}
 	// Take back temporary CPU beyond what is lent by now, but never go below the lasting CPU.
@@ -74,6 +78,7 @@ func (l *lender) wantedCPU(pod *replica) pods.Amount {
 
 // applyTemporaryCPU gives the next pod its temporary CPU, or takes it back. It waits neither for rollouts nor for other pods.
 func (l *lender) applyTemporaryCPU() *Action {
+	// While the server holds back all changes, CPU changes only if its sizing has been turned off.
 	if IsHeld(l.Recommendation) && !l.isOff(pods.CPU) {
 		return nil
 	}
@@ -87,6 +92,7 @@ func (l *lender) applyTemporaryCPU() *Action {
 		if want.Exceeds(pod.CPU) && !pod.IsRunning() {
 			continue // A resize while the container is down would not reach the pod's cgroup.
 		}
+		// Do not ask again for an amount that this node has recently refused.
 		if failure := l.note.ResizeFailure(); failure != nil && failure.IsOn(pod.Spec.NodeName) && pods.SizeOf(failure.Size)[pods.CPU] == want {
 			pod.temporaryConstraint = refuseForConstraint("earlier failure", "%s", l.note.Describe(failure))
 			continue
@@ -195,9 +201,11 @@ func (l *lender) reclaimLentCPU() *Action {
 			return nil
 		}
 		keeps := pod.LastingCPU()
+		// If possible, take back only the request, and let the pod keep its higher limit.
 		if limitAlone := (pods.Amount{Request: keeps.Request, Limit: pod.CPU.Limit}); l.mayKeep(pod, limitAlone) {
 			keeps = limitAlone
 		}
+		// An admission policy may allow only a part of the change, or none.
 		if keeps = l.admittedCPU(pod, keeps); keeps == pod.CPU {
 			return nil
 		}

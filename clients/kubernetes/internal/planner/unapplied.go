@@ -20,6 +20,9 @@ const (
 // explainer writes the messages for a change that could be applied only in part. They say what the pods got instead of the target, which
 // constraint cut the change short, and what would help. For example, a raise to 4Gi ends at 3Gi because a node is full. The message then
 // names the pods that fill the node, and says whether the agent will move the pod elsewhere.
+//
+// The note is the agent's annotation on the workload, with the size for new pods. It is "ahead of the pods" if the running pods cannot get
+// that size in place. The successor of a pod is the pod that its controller creates when it is deleted.
 type explainer struct {
 	*facts
 
@@ -31,6 +34,7 @@ type explainer struct {
 // explainUnapplied returns the action that ends a change once the pods have all that they can get. It names the constraint that prevents
 // the rest. The result is nil if the whole change was applied.
 func (e *explainer) explainUnapplied() *Action {
+	// The reason may have been found before the change began or during this step. The constraint of a single pod takes precedence.
 	unapplied := cmp.Or(e.unapplied, e.found.unapplied)
 	if pod := e.findConstrained(func(pod *replica) *Action { return pod.constraint }); pod != nil {
 		unapplied = e.explain(pod, pod.constraint)
@@ -38,6 +42,7 @@ func (e *explainer) explainUnapplied() *Action {
 	if unapplied == nil || unapplied.Constraint == "" {
 		return unapplied
 	}
+	// A constraint may go away, so try again sooner if the raise is urgent or a pod is down. Change a copy, as the action is shared.
 	unapplied = new(*unapplied)
 	if e.isRescue() { // Another pod may be the next to be killed.
 		unapplied.Delay = BlockedInterval
@@ -67,18 +72,20 @@ func (e *explainer) findConstrained(constraintOf func(*replica) *Action) (found 
 // explain returns a copy of a pod's constraint with a full message. It says how much all pods get and, if the pod's node is full, who fills
 // the node and what would help.
 func (e *explainer) explain(pod *replica, constraint *Action) *Action {
-	explained, c := *constraint, constraint.cut
-	if c == nil {
+	// The cut says which resource was reduced from which amount, and why. A constraint without one has its whole message already.
+	explained, cut := *constraint, constraint.cut
+	if cut == nil {
 		return &explained
 	}
-	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", e.describeAmounts(c.resource), c.resource, c.resource.Describe(c.wanted), c.cause)
+	explained.Reason = fmt.Sprintf("%s of %s instead of %s: %s", e.describeAmounts(cut.resource), cut.resource, cut.resource.Describe(cut.wanted), cut.cause)
 	if constraint.fullNode != pod.Spec.NodeName || constraint.fullNode == "" {
+		// The obstacle is not a full node. If only a new pod can get more memory after an OOM kill, say whether the pod will be evicted.
 		if e.needsNewPod(pod) && e.mover.lacksNotedMemory(pod) {
 			explained.Reason += "; " + e.describeRescueMove(pod)
 		}
 		return &explained
 	}
-	parts := []string{explained.Reason, e.describeHolders(pod, c.resource), e.describeMove(pod, c.resource), e.describeRemedy(pod, c.resource)}
+	parts := []string{explained.Reason, e.describeHolders(pod, cut.resource), e.describeMove(pod, cut.resource), e.describeRemedy(pod, cut.resource)}
 	explained.Reason = strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 	return &explained
 }
@@ -129,7 +136,7 @@ func (e *explainer) describeHolders(pod *replica, r pods.Resource) string {
 }
 
 // describeAllHolders returns a warning if pods of other namespaces fill the node of a pod, or "". This text may name those pods, because it
-// is a warning of the agent itself, which only tokens for all tenants can read.
+// is a warning of the agent itself, which only people with access to the data of all teams can read.
 func (e *explainer) describeAllHolders() string {
 	constraintOf := func(pod *replica) *Action { return cmp.Or(pod.constraint, pod.temporaryConstraint) }
 	pod := e.findConstrained(constraintOf)
@@ -154,6 +161,8 @@ func (e *explainer) describeMove(pod *replica, r pods.Resource) string {
 	if r == pods.Memory && e.isShortOfMemory(pod) {
 		return e.describeRescueMove(pod)
 	}
+	// The agent also moves a running pod that uses more than a request which follows the usage, and, where that is allowed, a pod that is
+	// starved on a full node.
 	if e.mover.lacksFollowedRequest(pod) || (e.mover.movesWhenShort() && e.mover.isStarvedOnFullNode(pod)) {
 		if why := e.mover.whyStaysShort(pod); why != "" {
 			return fmt.Sprintf("the pod %s is not moved, as %s", pod.Name, why)
@@ -172,12 +181,13 @@ func (e *explainer) describeRescueMove(pod *replica) string {
 		return "its limit has risen alone, and its request follows when there is room"
 	}
 	candidate := eviction{pod: pod}
+	// Name the first reason that keeps the pod from being evicted.
 	why := cmp.Or(e.evictionChecker.whyNotAllowed(candidate), e.evictionChecker.whyDataAreLost(candidate))
 	switch failure := e.note.StartFailure(); {
 	case why != "":
 	case failure != nil:
 		why = "its last successor could not start with that size; it tries again when a node has room, or else at " + failure.Until.UTC().Format(time.RFC3339)
-	case !e.mover.lacksNotedMemory(pod):
+	case !e.mover.lacksNotedMemory(pod): // A new pod would get no more memory. Say why.
 		why = cmp.Or(e.placement.whyCannotLeaveNode(pod), e.placement.checkLargestNode(pod.allowed, nil).reason(), "a new pod could not have more either")
 	default:
 		why = cmp.Or(e.evictionChecker.whyStays(candidate), e.evictionChecker.lastRefusal())
@@ -210,11 +220,13 @@ func (e *explainer) isSafeToDelete(pod *replica) bool {
 		return false
 	case e.evictionChecker.whyNoSuccessor(candidate) != "", e.evictionChecker.lastRefusal() != "":
 		return false
-	case e.evictionChecker.findCertainRoom(candidate) != nil:
+	case e.evictionChecker.findCertainRoom(candidate) != nil: // A node is certain to take the successor.
 		return true
+	// The pod still does useful work, and its successor might find no node.
 	case e.evictionChecker.serves(candidate) && !e.placement.canAddNode(pod, e.evictionChecker.successorSize(candidate)):
 		return false
 	default:
+		// A successor that finds no node must be able to fall back to the old size and node, and must preempt no other pod.
 		return e.evictionChecker.whyPendingHarms(candidate) == ""
 	}
 }

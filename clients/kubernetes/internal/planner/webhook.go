@@ -17,7 +17,8 @@ import (
 // pods in the agent's annotation on the workload). The functions decide whether the pod must start smaller so that it preempts no other
 // pod, and how much extra CPU it gets for its start.
 //
-// The snapshot must have all Constraints, including the pods of all nodes and the new pod's volumes.
+// Elsewhere the planner may ask the agent to read more and to call it again. These functions cannot, so the snapshot must have all
+// Constraints, including the pods of all nodes and the new pod's volumes.
 
 // WithoutPreemption returns a size for the container with which the new pod preempts no other pod. It tries the noted size, then the
 // previous noted size, and last the original size, which the container had before the webhook changed it. The agent raises the pod in place
@@ -33,6 +34,7 @@ func WithoutPreemption(s *Snapshot, newPod *corev1.Pod, original pods.Size, now 
 	switch {
 	case !p.placement.wouldPreempt(pod, count, allowed, pod.Size):
 		return pod.Size
+	// The previous size is worth trying only if it is at least the original one.
 	case hasPrevious && !previous.IsBelow(allowed) && !p.placement.wouldPreempt(pod, count, allowed, pod.Size.AtMost(previous)):
 		allowed = pod.Size.AtMost(previous)
 	}
@@ -68,11 +70,12 @@ func Boost(s *Snapshot, newPod *corev1.Pod, now time.Time) *kube.Boost {
 	p, pod := newPlanner(loadFacts(s, now)), newReplica(pods.NewReplica(newPod, s.Container))
 	policy := s.Recommendation.GetStartupBoost()
 	missing, newPods, isForMove := max(1, p.set.CountMissing()), p.countNewPods(), p.booster.isMovingForCPU()
-	// From here on, the planner sees the new pod as the only replica.
+	// From here on, the planner sees the new pod as the only replica, and knows that the CPU which it fits is only lent (isBorrowing).
 	p.set, p.pods, p.isBorrowing = p.set.With(pod.Replica), []*replica{pod}, true
 	if !p.booster.mayBoost(pod) {
 		return nil
 	}
+	// The policy multiplies the CPU by a factor, and adds a fixed amount.
 	boosted := func(millis int64) int64 {
 		return int64(min(math.Round(float64(millis)*max(1, policy.GetFactor()))+float64(policy.GetCpuMillis()), float64(size.MaxCPUMillis)))
 	}
@@ -80,13 +83,16 @@ func Boost(s *Snapshot, newPod *corev1.Pod, now time.Time) *kube.Boost {
 	if isForMove {
 		p.target[pods.CPU] = p.withLentCPU(pod.Size)[pods.CPU]
 	}
+	// fit cuts the boost to an amount that passes these checks.
 	fitting, _ := p.fitter.fit(nil, pods.Size{pods.CPU: pod.CPU}, p.target, func(_ pods.Resource, amount pods.Amount) *Action {
 		return cmp.Or(p.roomChecker.checkLimitRanges(pod, pods.CPU, amount),
 			p.roomChecker.checkQuotas(nil, missing, room.Raise{Resource: pods.CPU, From: pod.CPU, To: amount}),
 			p.checkRoomForBoost(pod, newPods, pod.Size.With(pods.CPU, amount)))
 	})
 	cpu := fitting[pods.CPU]
-	if pod.IsGuaranteed() && cpu.Request%pods.Core == 0 { // The kubelet might pin whole cores, and would not give them back.
+	// The kubelet's static CPU manager gives exclusive cores to a Guaranteed pod that requests whole cores, and would not take them back. A
+	// fractional request avoids that.
+	if pod.IsGuaranteed() && cpu.Request%pods.Core == 0 {
 		cpu = minusOneMillicore(cpu)
 	}
 	if !cpu.Exceeds(pod.CPU) {
@@ -107,8 +113,9 @@ func (p *planner) checkRoomForBoost(pod *replica, count int64, boosted pods.Size
 		return nil
 	case !known.SeesAllPods && room.MayPreempt(pod.Pod), p.placement.wouldPreempt(pod, count, pod.Size, boosted):
 		return noRoom
-	case p.booster.isMovingForCPU(): // The eviction check has decided that this pod may wait for a node.
+	case p.booster.isMovingForCPU(): // Before it evicted the old pod, the agent decided that this one may wait for a node.
 		return nil
+	// The agent cannot tell what is free, and an autoscaler would order a node if the pod did not fit.
 	case !known.SeesAllPods && p.placement.canAddNode(pod, boosted):
 		return noRoom
 	case !p.placement.requirePlacer(pod).HasRoomForMore(count, pod.TotalSize(pod.Size), pod.TotalSize(boosted)):

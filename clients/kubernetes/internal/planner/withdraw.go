@@ -27,6 +27,10 @@ const (
 //
 // The kubelet applies all pending changes of a pod or none. So a raise of CPU that does not fit also blocks the raise of memory after an
 // OOM kill, until the pod stops asking for the CPU.
+//
+// A pod's Size is what its spec asks for, and Granted is what the kubelet has applied. A pod is short of memory if it was recently
+// OOM-killed. The note, the agent's annotation on the workload, records refused sizes and the goal, which is the size that all pods should
+// reach.
 type withdrawer struct {
 	*facts
 
@@ -66,12 +70,13 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 	case raisesBoth && obstacle.Reason != corev1.PodReasonError && !lacksOnlyMemory:
 		// The CPU may be what blocks the resize. Memory is more urgent, so ask for it alone.
 		return w.reduceResize(pod, pods.Size{pods.CPU: pod.Granted[pods.CPU], pods.Memory: pod.Size[pods.Memory]}, why, note.RetrySize)
+	// The workload's operator restarts a pod whose resize stays pending.
 	case w.Workload.RestartsStuckResizes() && pod.Size != pod.Granted:
 		return w.reduceResize(pod, pod.Granted, why+", and the operator restarts such a pod", note.RetrySize)
 	case pod.IsDeferred() && pod.Granted.IsBelow(pod.Size) && w.mayPreemptInPlace(pod):
 		// Another pod has taken the room first, and would be preempted if this resize stayed pending.
 		return w.reduceResize(pod, w.fitter.fitKubelet(pod, pod.Granted, pod.Size), why, note.RetrySize)
-	case obstacle.Reason == corev1.PodReasonError:
+	case obstacle.Reason == corev1.PodReasonError: // The kubelet tries again by itself.
 		return nil
 	case w.shouldStopAsking(pod):
 		return write(TookBackResize, NextStepDelay, "took back a resize, as "+why, w.withdrawAllResizes()...)
@@ -79,10 +84,13 @@ func (w *withdrawer) withdrawResize(pod *replica) *Action {
 		// The change that is in progress may replace the pods instead (see resizer.awaitResizes).
 		return nil
 	}
+	// Ask for the part that the kubelet's message says it has room for, if there is such a part.
 	if free := w.fitter.fitKubelet(pod, pod.Granted, pod.Size); free != pod.Granted {
 		return w.reduceResize(pod, free, why, note.RetrySize)
 	}
-	// A change may replace all pods through their template. A replica that is down cannot wait for that, and is evicted instead.
+	// No part fits. A deferred resize stays, as the kubelet applies it once there is room. An infeasible one stays only if the change in
+	// progress may replace all pods through their template. A replica that is down cannot wait for that, and is evicted instead, provided
+	// that the webhook can size the new pod.
 	mayBeRolledOut := w.hasActiveChange && (pod.IsReady() || w.Agent.Webhook == NoWebhook)
 	if !mayBeRolledOut && !pod.IsDeferred() {
 		return w.reduceResize(pod, pod.Granted, why, note.RetrySize)
@@ -96,7 +104,8 @@ func (w *withdrawer) shouldStopAsking(pod *replica) bool {
 		return true
 	}
 	isOptionalRaise := func(r pods.Resource) bool { return pod.Size[r].Exceeds(pod.Granted[r]) && !w.isOff(r) }
-	// The pod needs the memory, or its resize is no raise that could be given up. The planner would ask for it again at once.
+	// Keep asking if the pod needs the memory, or if the resize has no raise that could be given up: it only lowers, or it returns to the
+	// template's size because sizing is turned off. The planner would ask for such a resize again at once.
 	if w.isShortOfMemory(pod) || !slices.ContainsFunc(pods.Resources, isOptionalRaise) {
 		return false
 	}
@@ -111,6 +120,8 @@ func (w *withdrawer) isUnwanted(pod *replica) bool {
 	if IsHeld(w.Recommendation) {
 		wanted = pods.Size{}
 	}
+	// Two raises of memory are wanted in any case: a request that catches up with a limit which was raised alone for lack of room, and the
+	// least memory for a pod that was OOM-killed.
 	memory := &wanted[pods.Memory].Request
 	if w.note.HasLimitAboveRequest() {
 		*memory = max(*memory, pod.Granted[pods.Memory].Limit)
@@ -131,14 +142,15 @@ func (w *withdrawer) reduceResize(pod *replica, size pods.Size, why string, retr
 	refusal := note.Refusal{Node: pod.Spec.NodeName, Reason: why, RetryAfter: retryAfter}
 	for _, r := range pods.Resources {
 		if r == pods.CPU && room.RefusesOnlyMemory(pod.Replica) {
-			continue // Its kubelet would grant that alone.
+			continue // The kubelet would grant the CPU alone, so do not record it as refused.
 		}
 		if size[r] != pod.Size[r] {
 			refusal.Size[r] = pod.Size[r]
 		}
 	}
 	resize := pod.resize(size)
-	if size == pod.Granted { // Copy the granted resources exactly. A Size lacks the few Ki of any nudges (repair.go).
+	// Copy the granted resources exactly. A Size lacks the nudges, the few Ki that the agent may have added to repair a cgroup.
+	if size == pod.Granted {
 		resize.Resources = *pod.ContainerStatus.Resources
 	}
 	n, _ := w.noteKeeper.nextNote(pods.Size{})
@@ -231,8 +243,9 @@ func (w *withdrawer) keepsBoost(pod *replica) bool {
 	return kube.ReadBoost(pod.Annotations, w.Container).IsIn(kube.ResourcesOf(pod.ContainerStatus.Resources))
 }
 
-// withdrawExtraCPU is withdrawResize for a blocked resize that adds temporary CPU, or that takes back a startup boost. It returns nil for
-// any other resize.
+// withdrawExtraCPU is withdrawResize for a blocked resize that adds temporary CPU for a surge of load, or that takes back a startup boost.
+// pod.CPU is the CPU in the spec including such extra CPU, which Size and Granted leave out. Unless a case below decides otherwise, the pod
+// goes back to the CPU that it was granted. The result is nil for any other resize.
 func (w *withdrawer) withdrawExtraCPU(pod *replica) *Action {
 	obstacle, granted, keepsBoost := pod.ResizeObstacle(), pod.GrantedCPU(), w.keepsBoost(pod)
 	if !keepsBoost && !pod.AwaitsExtraCPU() {
@@ -247,7 +260,7 @@ func (w *withdrawer) withdrawExtraCPU(pod *replica) *Action {
 	switch {
 	case !pod.IsSpecObserved(): // The condition is about an earlier resize.
 		return wait(PollInterval, "the pod %s is being resized", pod.Name)
-	case room.ShortageOf(pod.Replica).IsOf(pods.CPU):
+	case room.ShortageOf(pod.Replica).IsOf(pods.CPU): // The kubelet says how much CPU is free, so ask for that much.
 		reduced = newPlanner(w.withExtraCPU()).fitter.fitKubelet(pod, pods.Size{pods.CPU: granted}, pods.Size{pods.CPU: pod.CPU})[pods.CPU]
 		if w.requireConstraints().SeesAllPods {
 			refusal.RetryAfter = retrySeenNode
@@ -255,7 +268,7 @@ func (w *withdrawer) withdrawExtraCPU(pod *replica) *Action {
 	case pod.Size[pods.Memory].Exceeds(pod.Granted[pods.Memory]) && !w.isShortOfMemory(pod):
 		// A raise of memory that is not urgent blocks the resize, so that raise is taken back.
 		return w.reduceResize(pod, pod.Granted, why, note.RetrySize)
-	case keepsBoost:
+	case keepsBoost: // Remember that this node does not take boosts back.
 		refusal.RetryAfter = retryLimit
 		n = n.RecordKeptBoost(refusal)
 	case obstacle.Reason == corev1.PodReasonInfeasible:

@@ -25,7 +25,7 @@ import (
 type Cgroups struct {
 	mu          sync.Mutex
 	stale       map[types.UID]Cgroup
-	generations map[types.UID]int64 // of each pod when it was last observed
+	generations map[types.UID]int64 // the metadata.generation of each pod when it was last observed
 }
 
 // Cgroup is what is known about a pod whose cgroup may be stale.
@@ -35,8 +35,9 @@ type Cgroup struct {
 	Since   time.Time        // when the cgroup was found to be stale
 	// Restarts is the sum of the restarts of all containers at the resize. Only the kill of a later run shows that the new limit is not in
 	// force.
-	Restarts    int32
-	hasExtraRun bool      // Restarts has been raised once to allow one more run; see updateLocked
+	Restarts int32
+	// hasExtraRun says that Restarts has been raised to allow one more run, because a container died during the resize. That is done once.
+	hasExtraRun bool
 	Nudges      int       // how many nudges the agent has made for the present limit
 	Nudged      time.Time // the time of the last nudge
 	// IsGuessed says that the pod was resized before the agent watched it, so the limit may well be in force.
@@ -70,6 +71,9 @@ func (g *Cgroups) Observe(old, pod *corev1.Pod, now time.Time) {
 
 // addLocked guesses whether the cgroup of a pod is stale although its history is unknown, as after a restart of the agent. g.mu must be
 // held.
+//
+// A container is suspect if the agent has resized it while the pod had a node, and its present run did not begin before that resize. Its
+// limit in force is then recorded as 0, which stands for unknown.
 func (g *Cgroups) addLocked(pod *corev1.Pod, now time.Time) {
 	if !WasResizedByAgent(pod, Memory) || pod.Spec.NodeName == "" {
 		return
@@ -100,6 +104,9 @@ func wasPendingAt(pod *corev1.Pod, t time.Time) bool {
 }
 
 // updateLocked decides after an update of a pod whether its cgroup has become stale, or has been repaired. g.mu must be held.
+//
+// It keeps the limits that are known to be in force, which at first are those from before the update. They advance only when the kubelet
+// has resized a running container. The cgroup is stale as long as a limit in the spec is above them.
 func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 	state, ok := g.stale[pod.UID]
 	if !ok && old.Spec.NodeName == "" {
@@ -109,13 +116,14 @@ func (g *Cgroups) updateLocked(old, pod *corev1.Pod, now time.Time) {
 		state = Cgroup{Limits: memoryLimits(old), Since: now, Restarts: CountRestarts(pod)}
 	}
 	state.Version = pod.ResourceVersion
-	// Nudges must not count as a new limit. SizeOf removes them only from whole mebibytes or megabytes, so allow for them here.
+	// Nudges must not count as a new limit. SizeOf recognizes and removes them only if the limit was a whole number of mebibytes or
+	// megabytes, so allow for them here.
 	isSameLimit := func(a, b int64) bool { return max(a-b, b-a) <= kube.MaxNudges*kube.NudgeBytes }
 	if !maps.EqualFunc(memoryLimits(old), memoryLimits(pod), isSameLimit) {
 		state.Nudges = 0 // The new limit may be the one that helps, so it must not wait because an earlier one has used up the nudges.
 	}
 	if resizedWhileRunning(old, pod) {
-		state.Limits = maps.Clone(state.Limits) // Snapshots share the map.
+		state.Limits = maps.Clone(state.Limits) // Earlier results of Stale share the map.
 		for name := range state.Limits {
 			state.Limits[name] = kube.WithoutNudges(GrantedLimit(kube.StatusOf(pod, name)))
 		}
@@ -187,7 +195,7 @@ func resizedWhileRunning(old, pod *corev1.Pod) bool {
 			continue
 		}
 		isSameRun := after.State.Running != nil && after.RestartCount == before.RestartCount
-		if isSameRun || RestartsFor(container, Memory) && KillTime(after).IsZero() {
+		if isSameRun || (RestartsFor(container, Memory) && KillTime(after).IsZero()) {
 			return true
 		}
 	}

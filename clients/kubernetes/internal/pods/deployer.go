@@ -29,7 +29,7 @@ const (
 	replicasField  = "replicas"
 )
 
-// helmReleaseAnnotation is on each object of a Helm release, whichever program has installed that.
+// helmReleaseAnnotation is on each object of a Helm release, whichever program has installed the release.
 const helmReleaseAnnotation = "meta.helm.sh/release-name"
 
 // SpecField is a part of an object that both the agent and a deployer may want to set. A deployer is whatever applies the object's
@@ -72,6 +72,7 @@ func ReplicaCountIn(field *operator.Field) SpecField {
 	return SpecField{object: field.Object, kind: field.Object.GetKind(), name: replicasField, paths: []operator.Path{field.Path}}
 }
 
+// amountsIn returns the paths of the requests and limits of CPU and memory below the path of a container's resources.
 func amountsIn(resources operator.Path) []operator.Path {
 	return []operator.Path{
 		resources.Child("requests", "cpu"), resources.Child("requests", "memory"),
@@ -139,6 +140,7 @@ func HandedOver(object metav1.Object) ([]string, error) {
 // Deployer returns the field manager that has applied any part of the field, or "". A single write, as by `kubectl create`, `edit` or
 // `scale`, does not count, because nothing repeats it.
 func (f SpecField) Deployer() string {
+	// clientSide is the result if only the last-applied annotation sets the field: that annotation's manager, or else this description.
 	clientSide := "a client-side apply"
 	for _, entry := range f.object.GetManagedFields() {
 		if entry.Manager == kube.AgentFieldManager {
@@ -159,8 +161,8 @@ func (f SpecField) Deployer() string {
 	return ""
 }
 
-// isInLastApplied reports whether the manifest of the last client-side apply sets the field. The next one then restores it, whoever
-// manages the field by now.
+// isInLastApplied reports whether the manifest of the last client-side apply sets the field. The next apply then restores the field,
+// whoever manages it by now.
 func (f SpecField) isInLastApplied() bool {
 	var manifest map[string]any
 	if err := json.Unmarshal([]byte(f.object.GetAnnotations()[corev1.LastAppliedConfigAnnotation]), &manifest); err != nil {
@@ -168,14 +170,15 @@ func (f SpecField) isInLastApplied() bool {
 	}
 	return slices.ContainsFunc(f.paths, func(path operator.Path) bool {
 		if manifest["apiVersion"] != "apps/v1" {
-			path = path.UpToList() // The lists of a custom resource are not merged, but replaced as a whole.
+			path = path.UpToList() // An apply replaces a list in a custom resource as a whole, so setting the list is enough.
 		}
 		return path.IsSetIn(manifest)
 	})
 }
 
-// timePrefix and the name of an annotation that stores a change form the name of a second annotation, which stores the time of that change.
-// The prefix puts that name outside tidemark.dev/, where Tidemark's sources would report an unknown name as a team's misspelled setting.
+// timePrefix begins the name of the annotation that stores the time of a change. If tidemark.dev/replicas has the change, then
+// time.tidemark.dev/replicas has its time. The name must not begin with tidemark.dev/, because Tidemark reports any unknown annotation with
+// that prefix as a misspelled setting.
 const timePrefix = "time."
 
 // RecordChange returns the annotations that store a change of a workload's spec by the agent, and its time.

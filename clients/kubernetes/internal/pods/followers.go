@@ -25,15 +25,15 @@ func FollowsIn(init, declared corev1.ResourceRequirements) [2]bool {
 	return kube.FollowingInit(kube.ResourcesOf(&init), kube.ResourcesOf(&declared))
 }
 
-// DeclaredInit returns the init containers that run once, as they were declared. The template of a custom workload lacks some of them, so
-// those are taken from the pod.
+// DeclaredInit returns the init containers that run once, as they were declared. A workload of a custom kind has no real template: the
+// agent builds one from the fields of the custom resource. The init containers that this lacks are taken from the pod.
 func (w *Workload) DeclaredInit(pod *corev1.Pod) (containers []corev1.Container) {
 	spec := &w.Template.Spec
 	if w.IsCustom() {
 		spec = &pod.Spec
 	}
 	for _, init := range spec.InitContainers {
-		if FindContainer(spec, init.Name) == nil {
+		if FindContainer(spec, init.Name) == nil { // FindContainer finds sidecars, but no init container that runs once.
 			containers = append(containers, *cmp.Or(FindContainer(&w.Template.Spec, init.Name), &init))
 		}
 	}
@@ -47,10 +47,13 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 	if declared == nil {
 		return nil
 	}
+	// The note is the agent's annotation on the workload. It no longer applies to a resource that a person has changed in the template.
 	stored := cmp.Or(kube.ReadNote(w.Annotations, container), &kube.Note{})
 	isNoted := stored.HoldsFor(declared.Resources)
 	for _, init := range w.DeclaredInit(pod) {
 		initSize, mainSize := SizeOf(init.Resources), SizeOf(declared.Resources)
+		// For a custom kind, the init container may come from the pod, and so have a default limit from a LimitRange, which the main
+		// container's declaration lacks. That difference must not hide that the two were declared alike.
 		if actual := FindContainer(&pod.Spec, container); w.IsCustom() && actual != nil {
 			for _, r := range Resources {
 				if SizeOf(actual.Resources)[r].Limit > 0 {
@@ -60,9 +63,9 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 		}
 		follows := FollowsIn(init.Resources, mainSize.Requirements())
 		for _, r := range Resources {
-			// An annotation of a custom workload's pod says that the init container has followed before.
+			// For a custom kind, the agent's webhook records on the pod in which resources it has made the init container follow.
 			hasFollowed := w.IsCustom() && strings.Contains(pod.Annotations[kube.InitPrefix+init.Name], r.String())
-			// The note, the agent's annotation on the workload, may say that the two sizes are independent although they are equal.
+			// The note may say that the two sizes are independent although they are equal.
 			hasOwnSize := isNoted[r] && stored.OwnInit[init.Name][r]
 			isDeclaredAlike := follows[r] && !hasOwnSize
 			follows[r] = hasFollowed || isDeclaredAlike

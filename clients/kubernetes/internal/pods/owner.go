@@ -11,9 +11,10 @@ import (
 
 // This file finds out whether an operator manages a workload. The agent must not change such a workload behind the operator's back.
 
-// FindOwner returns the custom resource that the workload belongs to, if it has one of the given kinds, and otherwise nil. Not every
-// operator marks itself as the controller, so any owner reference counts. Some set no owner reference at all, and are found by a label. The
-// returned reference then has no UID.
+// FindOwner returns the kind of the custom resource that the workload belongs to, and a reference to that resource. Both are nil unless the
+// resource is of one of the given kinds. An operator.Kind is Tidemark's description of one operator's custom resource. Not every operator
+// marks itself as the controller, so any owner reference counts. Some set no owner reference at all, and are found by a label. The returned
+// reference then has no UID.
 func (w *Workload) FindOwner(kinds []*operator.Kind) (*operator.Kind, *metav1.OwnerReference) {
 	for _, kind := range kinds {
 		if i := slices.IndexFunc(w.OwnerReferences, kind.Is); i >= 0 {
@@ -40,8 +41,12 @@ var (
 // findStrictOperator returns the value of Workload.StrictOperator for a StatefulSet: the name of an operator that tolerates no change to
 // it, or "".
 //
-// An operator for which Tidemark has no description is recognized by its name. It counts as strict only if it sets no owner reference,
-// because nothing else then keeps the agent from changing the template.
+// An operator that Tidemark has a description of, whether the user has enabled it or not, is strict in two cases: it deletes a StatefulSet
+// that has an unexpected annotation, or it sets no owner reference.
+//
+// Any other operator is recognized by the word "operator" in the workload's managed-by label, or in the name of the field manager that has
+// created the workload. It counts as strict only if it sets no owner reference, because nothing else then keeps the agent from changing the
+// template.
 func (w *Workload) findStrictOperator(enabled []*operator.Kind) string {
 	if kind, owner := w.FindOwner(slices.Concat(enabled, operator.BuiltIn())); kind != nil && (kind.RecreatesWorkloads || owner.UID == "") {
 		return kind.Kind

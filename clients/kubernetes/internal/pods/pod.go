@@ -34,7 +34,8 @@ func FindAnyContainer(spec *corev1.PodSpec, name string) *corev1.Container {
 	return FindContainer(spec, name)
 }
 
-// ContainerPath returns where a container is in the JSON of a pod's spec.
+// ContainerPath returns where a container is in the JSON of a pod's spec: the name of its list, and its index there. The index is -1 if the
+// pod has no such container.
 func ContainerPath(spec *corev1.PodSpec, name string) (list string, index int) {
 	hasName := func(container corev1.Container) bool { return container.Name == name }
 	if i := slices.IndexFunc(spec.InitContainers, hasName); i >= 0 {
@@ -116,12 +117,14 @@ func WasResizedByAgent(pod *corev1.Pod, r Resource) bool {
 	})
 }
 
-// Manages reports whether a field manager owns a field with the given name, at any depth of the object.
+// Manages reports whether a field manager owns a field with the given name, at any depth of the object. Managed fields are JSON in which
+// each field appears as the key "f:NAME", so a search of the text is enough.
 func Manages(entry metav1.ManagedFieldsEntry, field string) bool {
 	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"f:`+field+`"`))
 }
 
-// ManagesContainer reports whether a manager owns any field of a container.
+// ManagesContainer reports whether a manager owns any field of a container. Managed fields name an item of a list by its key, as in
+// "k:{\"name\":\"app\"}".
 func ManagesContainer(entry metav1.ManagedFieldsEntry, container string) bool {
 	return entry.FieldsV1 != nil && bytes.Contains(entry.FieldsV1.GetRawBytes(), []byte(`"k:{\"name\":\"`+container+`\"}"`))
 }

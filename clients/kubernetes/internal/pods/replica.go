@@ -27,9 +27,9 @@ type Replica struct {
 	Size            Size   // the size in the pod's spec
 	Granted         Size   // the size that the kubelet reports; that of the spec until it has reported one
 	Wanted          Size   // the size that the change under way should give it
-	totals          []Size // cached for Total; see extremeTotals
-	nextTotals      []Size // the same for Successor
-	leaderRank      int    // see countLeaderLabels
+	totals          []Size // the two sizes of the whole pod from which Total computes; nil until needed
+	nextTotals      []Size // the same for the pod that would replace this one
+	leaderRank      int    // how many labels call the pod a leader, such as the primary of a database
 
 	CPU         Amount      // the CPU in the spec, extra CPU included
 	HasExtraCPU bool        // a part of CPU is extra, and is left out of Size, Granted and Wanted
@@ -84,7 +84,7 @@ func (r *Replica) IsGuaranteedBut(resource Resource) bool {
 	return !slices.ContainsFunc(slices.Concat(r.Spec.InitContainers, r.Spec.Containers), func(container corev1.Container) bool {
 		size := SizeOf(container.Resources)
 		if container.Name == r.Container.Name {
-			return !size[1-resource].IsGuaranteed()
+			return !size[1-resource].IsGuaranteed() // 1-resource is the other of CPU and Memory.
 		}
 		return !size[CPU].IsGuaranteed() || !size[Memory].IsGuaranteed()
 	})
@@ -138,14 +138,15 @@ func (r *Replica) UnreadyFor(now time.Time) time.Duration {
 // minUsefulRun is how long a container has to run to be of use to its clients.
 const minUsefulRun = 30 * time.Second
 
-// Serves reports whether the replica is of use to its clients, if only between its kills. No pod is ready just after a kill, so the length
-// of the last run decides then.
+// Serves reports whether the replica is of use to its clients, if only between its OOM kills. No pod is ready just after a kill, so the
+// length of the last run decides then.
 func (r *Replica) Serves(now time.Time) bool {
 	running, last := r.ContainerStatus.State.Running, LastTermination(r.ContainerStatus)
 	switch {
 	case last == nil:
 		return running != nil
-	case last.Reason == kube.RestartingAll: // Nothing says how long the last run was.
+	// A restart rule has restarted all containers of the pod, which erases the times of the last run.
+	case last.Reason == kube.RestartingAll:
 		return true
 	case r.IsReady() && running != nil && now.Sub(running.StartedAt.Time) >= minUsefulRun:
 		return true
@@ -169,7 +170,7 @@ func (r *Replica) HasStarted() bool { return r.IsRunning() || r.IsDown() }
 func (r *Replica) KillTime() time.Time { return KillTime(r.ContainerStatus) }
 
 // IsAmountFromAgent reports whether the agent was the last to resize the container, and has set the given resource in the pod. The first
-// alone is not enough: a resize that ends a boost, for example, says nothing about who has set the memory.
+// condition alone is not enough: a resize that ends a boost, for example, says nothing about who has set the memory.
 func (r *Replica) IsAmountFromAgent(resource Resource) bool {
 	return r.IsLastResizeByAgent() && WasResizedByAgent(r.Pod, resource)
 }
@@ -283,7 +284,8 @@ func Unschedulable(pod *corev1.Pod) *corev1.PodCondition {
 // of its volume, or a node without another replica.
 func (r *Replica) IsBarredFromNodes() bool { return r.Unschedulable() != nil && !r.FindsNoRoom() }
 
-// FindsNoRoom reports whether the scheduler finds no node with enough of a resource for the pod. Only the message says so.
+// FindsNoRoom reports whether the scheduler finds no node with enough of a resource for the pod. Only the text of the scheduler's message
+// says so.
 func (r *Replica) FindsNoRoom() bool {
 	return r.Unschedulable() != nil && strings.Contains(r.Unschedulable().Message, "Insufficient")
 }
@@ -304,8 +306,9 @@ func (r *Replica) Total(resource Resource, amount Amount) Amount {
 	if r.totals == nil {
 		r.totals = r.extremeTotals(nil)
 	}
-	// The total is the container's amount plus what the rest of the pod adds, but no less than the total with an empty container. What the
-	// rest adds is the total with hugeAmount, minus hugeAmount.
+	// Kubernetes' own formula is evaluated only twice: with an empty container (least), and with hugeAmount in it (most). most minus
+	// hugeAmount is what the rest of the pod adds to the container. The total is that plus the amount, but never below least, which a large
+	// init container may decide.
 	least, most := r.totals[0][resource], r.totals[1][resource]
 	total := Amount{Request: max(least.Request, most.Request-hugeAmount+amount.Request)}
 	if amount.Limit > 0 {
@@ -323,7 +326,7 @@ func (r *Replica) TotalSize(size Size) Size {
 const hugeAmount = 1 << 48
 
 // extremeTotals returns two sizes of the whole pod, from which Total derives all others. In the first, the container and the init
-// containers that follow it have the least possible amount. In the second, they have hugeAmount.
+// containers that follow it (get the same size) have the least possible amount. In the second, they have hugeAmount.
 func (r *Replica) extremeTotals(following Followers) (totals []Size) {
 	pod := &corev1.Pod{Spec: r.Spec}
 	pod.Spec.Containers, pod.Spec.InitContainers = slices.Clone(r.Spec.Containers), slices.Clone(r.Spec.InitContainers)

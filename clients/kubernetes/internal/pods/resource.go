@@ -16,7 +16,7 @@ const (
 	Memory
 )
 
-// Resources lists both, the more urgent first.
+// Resources lists both resources. Memory is first because it is more urgent: a container that lacks it is killed, and not just slowed.
 var Resources = []Resource{Memory, CPU}
 
 // Core is one CPU in millicores.
@@ -48,7 +48,8 @@ func (r Resource) AmountOf(quantity resource.Quantity) int64 {
 // In returns the amount of the resource in a list, or 0.
 func (r Resource) In(list corev1.ResourceList) int64 { return r.AmountOf(list[r.Name()]) }
 
-// Describe formats an amount for people, such as "1Gi (limit 2Gi)".
+// Describe formats an amount for people, such as "1Gi (limit 2Gi)". It names the limit only if there is one and it differs from the
+// request.
 func (r Resource) Describe(a Amount) string {
 	if a.Limit == 0 || a.Limit == a.Request {
 		return r.Quantity(a.Request).String()

@@ -16,7 +16,8 @@ type Set struct {
 	Workload  *Workload
 	Container string
 	// Replicas are the pods that have the container, and have neither finished nor are terminating. The most recently OOM-killed pod is
-	// first. Among the pods without a kill, the leader is last.
+	// first. Among the pods without a kill, the leader (such as the primary of a database) is last, so that restarting the pods in this
+	// order causes only one failover.
 	Replicas []*Replica
 	// Others counts the pods that are terminating or lack the container.
 	Others int
@@ -81,6 +82,7 @@ func IsFailingJobPod(pod *corev1.Pod) bool {
 		return false
 	}
 	return Unschedulable(pod) != nil || slices.ContainsFunc(kube.LongRunning(&pod.Spec), func(c *corev1.Container) bool {
+		// A sidecar, or another container with a restart policy of its own, may restart even in a pod with the policy Never.
 		restarts := pod.Spec.RestartPolicy != corev1.RestartPolicyNever || c.RestartPolicy != nil
 		return restarts && !KillTime(kube.StatusOf(pod, c.Name)).IsZero()
 	})
@@ -102,7 +104,7 @@ func (s *Set) CountMissing() int64 {
 	return int64(max(0, max(1, int(s.Workload.Replicas))-len(s.Replicas)))
 }
 
-// LacksPod reports whether the workload's controller should have created another pod.
+// LacksPod reports whether the workload's controller should have created another pod, which suggests that the API server refuses it.
 func (s *Set) LacksPod() bool {
 	if s.Workload.Kind == Deployment {
 		return s.Workload.CreateError != ""
@@ -110,6 +112,7 @@ func (s *Set) LacksPod() bool {
 	if s.Workload.Kind == CronJob {
 		return len(s.jobsWithoutPod) > 0
 	}
+	// The controller may be waiting for a terminating pod to go. An ordered StatefulSet also waits for each pod to be ready.
 	if s.Others > 0 || len(s.Replicas) >= int(s.Workload.Replicas) {
 		return false
 	}
@@ -141,6 +144,7 @@ func (s *Set) WaitsForEarlierPod(pod *Replica) bool {
 		return false
 	}
 	if pod.IsReady() {
+		// For a ready pod, any other replica that is missing or not ready counts, whatever its ordinal.
 		return s.CountReady() < s.Workload.Replicas
 	}
 	return s.firstUnready() != pod
@@ -162,7 +166,7 @@ func (s *Set) firstUnready() *Replica {
 
 // HasOutdatedPods reports whether some pods may be from an earlier template.
 func (s *Set) HasOutdatedPods() bool {
-	if !s.Workload.Seen || s.Workload.RollingOut {
+	if !s.Workload.Seen || s.Workload.RollingOut { // Until the controller has seen the latest spec, its status is out of date.
 		return true
 	}
 	return int(s.Workload.Updated) < len(s.Replicas)

@@ -40,9 +40,10 @@ func (s Size) ToAPI(w *Workload) (*tidemarkv1.Size, *tidemarkv1.Limits) {
 		&tidemarkv1.Limits{CpuMillis: int32(s[CPU].Limit), MemoryBytes: s[Memory].Limit}
 }
 
+// String formats the requests for people. If only one resource has a request, it names only that one.
 func (s Size) String() string {
 	for _, r := range Resources {
-		if s[r].Request > 0 && s[1-r].Request == 0 {
+		if s[r].Request > 0 && s[1-r].Request == 0 { // 1-r is the other resource.
 			return fmt.Sprintf("%s of %s", r.Quantity(s[r].Request), r)
 		}
 	}
@@ -109,8 +110,8 @@ func (s Size) With(r Resource, amount Amount) Size {
 	return s
 }
 
-// AtMost returns the size with the other size's amount for each resource in which that is smaller: its request is no higher, and its
-// request or its limit is lower.
+// AtMost returns the smaller of two sizes, for each resource on its own. It takes request and limit together from the same size. The other
+// amount counts as smaller if its request is lower, or if the requests are equal and its limit is lower.
 func (s Size) AtMost(other Size) Size {
 	for _, r := range Resources {
 		if other[r].Request <= s[r].Request && s[r].Exceeds(other[r]) {
@@ -131,7 +132,8 @@ func (s Size) Requests() Size {
 	return Size{CPU: {Request: s[CPU].Request}, Memory: {Request: s[Memory].Request}}
 }
 
-// Resized returns the size that a container has after it is resized to a target. See Amount.Resized for what happens to the limits.
+// Resized returns the size that a container has after it is resized to a target. A limit changes only if its request does, and falls only
+// if the request falls. If the target has no limit, the limit keeps its ratio to the request. No limit is added or removed.
 func (s Size) Resized(target Size) Size {
 	return Size{CPU: s[CPU].Resized(target[CPU]), Memory: s[Memory].Resized(target[Memory])}
 }
@@ -141,7 +143,8 @@ func Resized(current corev1.ResourceRequirements, size *tidemarkv1.Size) corev1.
 	return SizeOf(current).Resized(SizeFromAPI(size, nil)).ApplyTo(current)
 }
 
-// Overlaid returns the size with each request and limit that is not zero in the other size. A limit is raised to its request if necessary.
+// Overlaid returns the size with its requests and limits replaced by those of the other size, wherever those are not zero. A limit is
+// raised to its request if necessary.
 func (s Size) Overlaid(other Size) Size {
 	for _, r := range Resources {
 		s[r] = Amount{Request: cmp.Or(other[r].Request, s[r].Request), Limit: cmp.Or(other[r].Limit, s[r].Limit)}
@@ -152,7 +155,7 @@ func (s Size) Overlaid(other Size) Size {
 	return s
 }
 
-// GrownTo returns the size with the other size's amount for each resource of which that requests at least as much. No request falls.
+// GrownTo takes the other size's request and limit for each resource, except where that would lower the request.
 func (s Size) GrownTo(other Size) Size {
 	for _, r := range Resources {
 		if other[r].Request >= s[r].Request {
@@ -165,7 +168,7 @@ func (s Size) GrownTo(other Size) Size {
 // HasRequestsOf reports whether the size has the requests of a target. It ignores limits, and resources that the target does not request.
 func (s Size) HasRequestsOf(target Size) bool { return !s.IsAbove(target) && !s.IsBelow(target) }
 
-// IsAbove reports whether the size requests more of anything than a target.
+// IsAbove reports whether the size requests more of anything than a target. A resource that the target does not request is ignored.
 func (s Size) IsAbove(target Size) bool {
 	exceeds := func(r Resource) bool { return target[r].Request > 0 && s[r].Request > target[r].Request }
 	return exceeds(CPU) || exceeds(Memory)

@@ -15,7 +15,8 @@ const sizeRecordPrefix = "sizes.tidemark.dev/"
 //
 // Before a resize, the agent asks the API server by a dry run whether admission policies allow the new size. If the dry run gives no
 // answer, this record limits the resize instead. The agent keeps it in memory, and where needed in a condition of the pod. An annotation
-// would not do, because a team can write those, but not the pod's status.
+// would not do: the workload's owners can write annotations, and could forge a record to get around the policies. They cannot write the
+// pod's status.
 type SizeRecord struct {
 	// FirstMemory is the memory limit from before the agent's first resize, or the request if the container had no limit.
 	FirstMemory int64 `json:"firstMemory"`
@@ -32,7 +33,9 @@ func (r *Replica) SizeRecord(remembered SizeRecord, declared Size) SizeRecord {
 	}
 	if record == (SizeRecord{}) {
 		record.FirstMemory = current[Memory].Capacity()
-		if first := declared[Memory].Capacity(); first > 0 && r.IsAmountFromAgent(Memory) { // An earlier agent may have raised it.
+		// There is no record yet. If the memory is from the agent all the same, an earlier agent process may have raised it, and the
+		// template's amount is the better guess.
+		if first := declared[Memory].Capacity(); first > 0 && r.IsAmountFromAgent(Memory) {
 			record.FirstMemory = min(record.FirstMemory, first)
 		}
 	}

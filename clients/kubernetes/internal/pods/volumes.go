@@ -21,6 +21,8 @@ import (
 const safeVolumesAnnotation = kube.SafeToEvictAnnotation + "-local-volumes"
 
 var (
+	// dataWord and dataPath match names and mount paths that suggest data. scratchWord and scratchPath match those that suggest files which
+	// the pod can do without, or create again.
 	dataWord    = regexp.MustCompile(`(?i)\b((pg)?data(dir|base)?|storage|store|db|etcd|raft|wal|journal|commitlog|(kafka|kraft|bin|redo|txn?)[a-z-]*logs?)\b`)
 	dataPath    = regexp.MustCompile(`^/(var/lib|bitnami)/`)
 	scratchWord = regexp.MustCompile(`(?i)\b(tmp|temp|scratch|run|d?shm|sock(ets?)?|cache|logs?|etc|conf|config|certs?|tls|secrets?|plugins?|bin)\b`)
@@ -53,7 +55,7 @@ func isSystemPath(v *corev1.Volume, mount corev1.VolumeMount) bool {
 	}
 }
 
-// EphemeralData returns the names of the volumes that may hold data and are deleted with the pod.
+// EphemeralData returns the names of the volumes that may hold data and are deleted with the pod. A name may appear more than once.
 func (r *Replica) EphemeralData() (names []string) {
 	for v, mount := range r.writableMounts() {
 		if goesWithPod(v) && !r.isScratch(v, mount) {
@@ -63,7 +65,8 @@ func (r *Replica) EphemeralData() (names []string) {
 	return names
 }
 
-// MayLose reports whether the pod's owner has said that the data in a volume are only a copy.
+// MayLose reports whether the pod's owner has said that the data in a volume may be lost, by one of the Cluster Autoscaler's safe-to-evict
+// annotations.
 func (r *Replica) MayLose(volume string) bool {
 	return r.Annotations[kube.SafeToEvictAnnotation] == "true" || slices.Contains(strings.Split(r.Annotations[safeVolumesAnnotation], ","), volume)
 }
@@ -84,12 +87,12 @@ func (r *Replica) isScratch(v *corev1.Volume, mount corev1.VolumeMount) bool {
 	// The volume is only the directory in which the persistent volume is mounted, as with RabbitMQ's operator.
 	case !dataWord.MatchString(v.Name) && r.writesClaimBelow(mount.MountPath):
 		return true
-		// This comes before the check for scratch paths: Kafka keeps its data below /tmp by default, and etcd often below /var/run.
+	// This comes before the check for scratch paths: Kafka keeps its data below /tmp by default, and etcd often below /var/run.
 	case isCalledData(v, mount):
 		return false
 	case scratchWord.MatchString(v.Name + " " + path.Base(mount.MountPath) + " " + mount.SubPath), scratchPath.MatchString(mount.MountPath):
 		return true
-		// Operators add many emptyDirs for their own files. If the pod also writes to a persistent volume, assume that its data are there.
+	// Operators add many emptyDirs for their own files. If the pod also writes to a persistent volume, assume that its data are there.
 	default:
 		return r.writesClaimBelow("/") && v.EmptyDir != nil
 	}

@@ -36,14 +36,15 @@ const ContainerAnnotation = "kubectl.kubernetes.io/default-container"
 // Workload describes a StatefulSet, Deployment, DaemonSet, CronJob or a custom resource that makes pods, without the differences between
 // those kinds.
 type Workload struct {
-	metav1.TypeMeta // with the kind of operator.KindOf
+	metav1.TypeMeta // a custom kind with a well-known name includes its group, as in StatefulSet.apps.kruise.io
 	metav1.ObjectMeta
 
 	Selector *metav1.LabelSelector // nil if it is unknown
 	Template corev1.PodTemplateSpec
-	Operated *Operated // nil unless it belongs to a custom resource of an enabled kind
+	Operated *Operated // nil unless it belongs to a custom resource of a kind that --operator has enabled
 	// StrictOperator names an operator that may delete the StatefulSet, or replace its pods, when it finds a change. The agent then writes
-	// nothing to the StatefulSet. It keeps its notes, which are otherwise annotations of the workload, on the custom resource or in memory.
+	// nothing to the StatefulSet. It keeps its notes on the custom resource or in memory. A note is the agent's record for one container,
+	// such as the size for new pods, and is normally an annotation of the workload.
 	StrictOperator string
 	Pool           Pool // zero unless it is a DaemonSet
 
@@ -65,7 +66,7 @@ type Workload struct {
 }
 
 // Pool is the node pool of a DaemonSet that a Workload stands for. The pods of each pool may have their own size, so the agent treats each
-// pool as a workload with its own notes. See note.InPool.
+// pool as a workload with its own notes.
 type Pool struct {
 	Name        string             // empty if the Workload stands for all pods
 	Split       kube.Split         // how the nodes are divided into pools
@@ -98,7 +99,8 @@ type Operated struct {
 	SizeFields     map[string]*operator.Field // the fields of the resource that set sizes, by container
 }
 
-// NewWorkload describes an object of a built-in kind. It returns nil for any other.
+// NewWorkload describes an object of a built-in kind. It returns nil for any other. enabled has the descriptions of the operators that the
+// user has turned on.
 func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 	switch o := object.(type) {
 	case *appsv1.StatefulSet:
@@ -111,7 +113,7 @@ func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 			}
 			w.AllAtOnce = coversAllReplicas(rolling.MaxUnavailable, w.Replicas)
 		}
-		w.AllAtOnce = w.AllAtOnce || !w.OnDelete && !isRollingUpdate(string(o.Spec.UpdateStrategy.Type))
+		w.AllAtOnce = w.AllAtOnce || (!w.OnDelete && !isRollingUpdate(string(o.Spec.UpdateStrategy.Type)))
 		w.Ordered, w.MinReadySeconds = o.Spec.PodManagementPolicy != appsv1.ParallelPodManagement, o.Spec.MinReadySeconds
 		if o.Spec.Ordinals != nil {
 			w.FirstOrdinal = o.Spec.Ordinals.Start
@@ -124,7 +126,7 @@ func NewWorkload(object runtime.Object, enabled ...*operator.Kind) *Workload {
 		w.Replicas, w.Updated, w.Seen = *o.Spec.Replicas, o.Status.UpdatedReplicas, o.Status.ObservedGeneration >= o.Generation
 		w.Paused, w.RollingOut, w.CreateError = o.Spec.Paused, o.Status.Replicas > w.Updated, CreateError(o)
 		rolling := o.Spec.Strategy.RollingUpdate
-		w.AllAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || rolling != nil && coversAllReplicas(rolling.MaxUnavailable, w.Replicas)
+		w.AllAtOnce = !isRollingUpdate(string(o.Spec.Strategy.Type)) || (rolling != nil && coversAllReplicas(rolling.MaxUnavailable, w.Replicas))
 		if rolling != nil {
 			unavailable, _ := intstr.GetScaledValueFromIntOrPercent(rolling.MaxUnavailable, int(w.Replicas), false) // The API server has checked it.
 			w.NeedsSurge = unavailable == 0
@@ -174,7 +176,8 @@ func coversAllReplicas(maxUnavailable *intstr.IntOrString, replicas int32) bool 
 	return err != nil || count >= int(replicas)
 }
 
-// NewCustomWorkload describes a workload of a custom kind. Its template has the containers for which the resource has a field.
+// NewCustomWorkload describes a workload of a custom kind. Such a workload gets a template that is built here, with only the containers for
+// which the resource has a field. remembered has the annotations that the agent keeps in memory instead of on the resource.
 func NewCustomWorkload(object *unstructured.Unstructured, resource *operator.Resource, remembered map[string]string) (*Workload, error) {
 	w := &Workload{
 		TypeMeta: metav1.TypeMeta{APIVersion: object.GetAPIVersion(), Kind: operator.KindOf(object.GetAPIVersion(), object.GetKind())},
@@ -189,6 +192,8 @@ func NewCustomWorkload(object *unstructured.Unstructured, resource *operator.Res
 	w.SetResource(object, resource, remembered)
 	w.Operated.IsCustom = true
 	kind := resource.Kind
+	// The description of the kind may name a label of pods whose value is the workload's name. Otherwise, a kind that makes its pods
+	// through ReplicaSets (it has a HashLabel) may have a selector as a Deployment does.
 	if kind.PodLabel != "" {
 		w.Selector = &metav1.LabelSelector{MatchLabels: map[string]string{kind.PodLabel: w.Name}}
 	} else if labels, _, _ := unstructured.NestedStringMap(object.Object, "spec", "selector", "matchLabels"); kind.HashLabel != "" && len(labels) > 0 {
@@ -264,7 +269,7 @@ func (w *Workload) DerivedSetting(container string) string {
 // IsTarget reports whether an autoscaler's reference means the workload or its custom resource.
 func (w *Workload) IsTarget(kind, name string) bool {
 	r := w.Resource()
-	return kind == w.Kind && name == w.Name || r != nil && kind == r.Kind.QualifiedKind() && name == r.GetName()
+	return (kind == w.Kind && name == w.Name) || (r != nil && kind == r.Kind.QualifiedKind() && name == r.GetName())
 }
 
 // OwnerOf returns the workload that makes a pod, which is of a built-in kind or one of the custom kinds. The kind is empty if there
@@ -274,6 +279,8 @@ func OwnerOf(pod *corev1.Pod, custom ...*operator.Kind) (kind, name string) {
 	if owner == nil {
 		return "", ""
 	}
+	// A ReplicaSet is named after its workload, followed by the value of a hash label that its pods have too. This function reports whether
+	// the owner is such a ReplicaSet, and sets the result name to the workload's name.
 	makesReplicaSet := func(hashLabel string) bool {
 		name = strings.TrimSuffix(owner.Name, "-"+pod.Labels[hashLabel])
 		return owner.Kind == "ReplicaSet" && name != owner.Name
@@ -316,7 +323,7 @@ func (w *Workload) Selects(pod *corev1.Pod) bool {
 }
 
 // OptedOut reports whether the workload, its custom resource or the pod template has the annotation or label that opts out of sizing. The
-// agent learns of a namespace's opt-out from the modes of the recommendation.
+// agent learns of a namespace's opt-out from the server's recommendation instead.
 func (w *Workload) OptedOut() bool {
 	switch r := w.Resource(); {
 	case kube.OptsOut(w.Annotations, w.Labels, w.Template.Annotations, w.Template.Labels):
@@ -341,7 +348,7 @@ func (w *Workload) CheckOwnership() error {
 // CheckResizable returns an error if the agent cannot resize the workload at all, not even to undo its own changes after an opt-out.
 func (w *Workload) CheckResizable() error {
 	switch {
-	case w.DeletionTimestamp != nil || w.Resource() != nil && w.Resource().GetDeletionTimestamp() != nil:
+	case w.DeletionTimestamp != nil || (w.Resource() != nil && w.Resource().GetDeletionTimestamp() != nil):
 		return errors.New("it is being deleted")
 	case kube.HasPodLevelResources(&w.Template.Spec):
 		return errors.New("its template sets resources for the whole pod, which do not follow those of the container: remove them")

@@ -9,7 +9,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// Account answers whether a raise of one service fits into the quotas of its pods and on the nodes that those pods run on.
+// Account answers whether a raise of one service (a container of a workload, in all its replicas) fits into the quotas of its pods and on
+// the nodes that those pods run on.
 //
 // All raises of one change have to fit together, so each replica counts with its Wanted size, which it is about to get. The methods that
 // begin with FindFull return the first budget (a node or an entry of a quota) that has no room for a raise, or nil if the raise fits.
@@ -47,6 +48,7 @@ func (a *Account) balancesOf(r pods.Resource) []balance {
 	return a.balances[r]
 }
 
+// quotaBudgets returns the entries for a resource in all quotas whose scopes select the workload's next pod.
 func (a *Account) quotaBudgets(r pods.Resource) (budgets []*Budget) {
 	quotas := a.ledger.inventory.Quotas
 	for i := range quotas {
@@ -133,12 +135,13 @@ func (a *Account) FindFullBudget(resize Resize) *Budget {
 
 // freeFor returns how much of a balance a resize may take.
 //
-// The service's terminating pods still hold room, which their successors will use. So the resize cannot have that room now, but it need not
-// reserve the same room a second time for the successors. The balance of a quota has the terminating pods subtracted already, and the
-// balance of a node has not.
+// The service's terminating pods still hold room, which their successors (the pods that replace them) will use. So the resize cannot have
+// that room now, but it need not reserve the same room a second time for the successors. The balance of a quota has the terminating pods
+// subtracted already, and the balance of a node has not.
 func (a *Account) freeFor(resize Resize, b balance) int64 {
 	terminating := a.ledger.heldByTerminating(b.Budget)
 	if b.isQuota() {
+		// later is the balance once the terminating pods are gone.
 		later := b
 		later.free += terminating
 		return min(b.free, later.freeAfter(resize.Missing, resize.Successor))
@@ -152,6 +155,7 @@ func (b balance) freeAfter(absent AbsentReplicas, example *pods.Replica) int64 {
 	if perPod == 0 {
 		return b.free
 	}
+	// As many replicas can start as fit with their least size. Each of those is counted with its full size, up to all that is free.
 	least := max(1, min(perPod, b.usage(example, cmp.Or(absent.Least, absent.Size)[b.Resource])))
 	return b.free - max(0, min(b.free, perPod*min(absent.Count, b.free/least)))
 }
@@ -182,6 +186,7 @@ func (a *Account) FindQuotaFilledBy(raised []*pods.Replica, r pods.Resource, amo
 		if !b.isQuota() {
 			continue
 		}
+		// shortfall is what the quota lacks for one more pod. The loop below subtracts what lowering the raised replicas would free.
 		shortfall := b.usage(a.next, amount) - b.free - a.ledger.heldByTerminating(b.Budget)
 		if shortfall <= 0 {
 			continue
@@ -219,7 +224,8 @@ func (a *Account) FindFullNode(r pods.Resource, amount pods.Amount) *Budget {
 	return nil
 }
 
-// keptForSuccessor returns how much of a node is kept for an evicted replica of the service.
+// keptForSuccessor returns how much of a node is kept for an evicted replica of the service: all that is kept there, minus what is kept for
+// other workloads.
 func (a *Account) keptForSuccessor(node string, r pods.Resource) int64 {
 	return a.ledger.keptOn(node, r, "") - a.ledger.keptOn(node, r, workloadOwner(a.ledger.own.Workload))
 }
@@ -261,8 +267,8 @@ func (a *Account) FitReplicas(wanted int32, size pods.Size) (fitting int32, full
 			if !b.isQuota() || perPod == 0 {
 				continue
 			}
-			added := (b.free - b.extraUsage(own.Replicas, size[r], nil)) / perPod
-			most := max(int64(own.Workload.Replicas), int64(len(own.Replicas))+added)
+			addable := (b.free - b.extraUsage(own.Replicas, size[r], nil)) / perPod
+			most := max(int64(own.Workload.Replicas), int64(len(own.Replicas))+addable)
 			if most < int64(fitting) {
 				fitting, full = int32(most), b.Budget
 			}

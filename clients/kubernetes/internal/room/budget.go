@@ -21,7 +21,7 @@ type budgetID struct {
 func (id budgetID) countsLimits() bool { return strings.HasPrefix(id.key, "limits.") }
 
 // Budget is an amount of CPU or memory that several pods share: an entry of a ResourceQuota, such as limits.memory, or what a node can
-// allocate. It has the total and the rules for counting pods. Only the Ledger knows how much of it is free.
+// allocate. It has the total and the rules for counting pods. How much of it is free is computed by the Ledger, which adds up all pods.
 type Budget struct {
 	Name     string // such as "ResourceQuota team"
 	Resource pods.Resource
@@ -30,8 +30,8 @@ type Budget struct {
 	hard int64 // the total, in millicores or bytes
 
 	// These fields are set only for a quota.
-	scope         *corev1.ResourceQuotaSpec
-	reportedUsage int64 // the usage in the quota's status
+	scope         *corev1.ResourceQuotaSpec // for its scopes, which say which pods the quota counts
+	reportedUsage int64                     // the usage in the quota's status
 }
 
 func budgetOfNode(node *corev1.Node, r pods.Resource) *Budget {
@@ -56,7 +56,8 @@ func budgetsOfQuota(quota *corev1.ResourceQuota, r pods.Resource) (budgets []*Bu
 // Node returns the name of the budget's node. It is empty for a quota.
 func (b *Budget) Node() string { return b.id.node }
 
-// Place returns the budget's node, or its namespace for a quota, in the form by which LoanPauses looks it up.
+// Place returns the budget's node, or its namespace for a quota, as the key under which the agent records that no temporary CPU may be
+// given out there.
 func (b *Budget) Place() Place {
 	return Place{Node: b.id.node, Namespace: b.id.namespace, IsOfLimits: b.id.countsLimits()}
 }
@@ -90,13 +91,13 @@ func (b *Budget) countAmount(amount pods.Amount) int64 {
 // countSize is countAmount for the budget's resource in a size.
 func (b *Budget) countSize(size pods.Size) int64 { return b.countAmount(size[b.Resource]) }
 
-// usage returns what a pod takes of the budget if its container has an amount.
+// usage returns what a whole pod takes of the budget if the container that the agent is sizing has an amount.
 func (b *Budget) usage(pod *pods.Replica, amount pods.Amount) int64 {
 	return b.countAmount(pod.Total(b.Resource, amount))
 }
 
-// extraUsage returns how much more of the budget some replicas would take if each had its Wanted size, and if those that isRaised selects
-// had at least the given amount. A nil isRaised selects all.
+// extraUsage returns how much more of the budget some replicas would take after a change. Each replica counts with its Wanted size, which
+// the agent is about to give it. Those that isRaised selects count with at least the given amount. A nil isRaised selects all.
 func (b *Budget) extraUsage(replicas []*pods.Replica, amount pods.Amount, isRaised func(*pods.Replica) bool) (more int64) {
 	for _, pod := range replicas {
 		if !b.covers(pod) {
@@ -113,7 +114,8 @@ func (b *Budget) extraUsage(replicas []*pods.Replica, amount pods.Amount, isRais
 	return more
 }
 
-// isInScope reports whether a quota's scopes select a pod that has requests. A scope that this function does not know selects the pod.
+// isInScope reports whether a quota's scopes select a pod that has requests, and so is not BestEffort. The class has the pod's properties
+// that scopes look at. A scope that this function does not know selects the pod.
 func isInScope(quota *corev1.ResourceQuotaSpec, pod class) bool {
 	selectors := slices.Clone(cmp.Or(quota.ScopeSelector, &corev1.ScopeSelector{}).MatchExpressions)
 	for _, scope := range quota.Scopes {
@@ -125,6 +127,8 @@ func isInScope(quota *corev1.ResourceQuotaSpec, pod class) bool {
 		case corev1.ResourceQuotaScopeTerminating, corev1.ResourceQuotaScopeNotTerminating:
 			return pod.hasDeadline != (s.ScopeName == corev1.ResourceQuotaScopeTerminating)
 		case corev1.ResourceQuotaScopePriorityClass:
+			// In and NotIn list classes, while Exists and DoesNotExist ask for any class. In and Exists exclude a pod that does not match,
+			// and the other two exclude a pod that does.
 			hasClass := slices.Contains(s.Values, pod.priorityClass)
 			if len(s.Values) == 0 {
 				hasClass = pod.priorityClass != ""

@@ -20,14 +20,17 @@ type Inventory struct {
 	// Neighbours are the pods that the agent knows of. Unless SeesAllPods is true, those are only the pods of its namespaces.
 	Neighbours  []*Neighbour
 	SeesAllPods bool
-	// Kept is the room that stays free for the successors of the pods that the agent has evicted.
+	// Kept is the room that stays free for the successors of the pods that the agent has evicted, that is, for the pods that replace them.
 	Kept []KeptRoom
 	// Departed are the pods in the quotas' namespace that have just been deleted, and that their controllers may be about to replace.
 	Departed []*Neighbour
 }
 
-// Ledger adds up what pods take of nodes and quotas, and says what is free. It counts a resize as made even if the kubelet has
-// deferred it, because the scheduler does.
+// Ledger adds up what pods take of nodes and quotas, and says what is free. It counts a resize as made even if the kubelet has deferred it,
+// because the scheduler does.
+//
+// A ledger is usually for one service, which is one container of a workload. The pods of all other workloads are its neighbours. A Budget
+// is the CPU or the memory of one node, or one entry of a quota.
 type Ledger struct {
 	inventory Inventory // its Neighbours do not include the pods in own
 	own       *pods.Set // the pods of the service that the ledger is for; nil if it is for none
@@ -36,15 +39,15 @@ type Ledger struct {
 }
 
 // NewLedger returns the ledger for one service. The service's own pods are removed from the neighbours, and count as they are in the set,
-// which is newer. The set usually hides their temporary CPU and startup boosts. That CPU then counts as free, because a lasting raise may
-// take its place.
+// which is newer. The set usually hides their temporary CPU and startup boosts. That CPU then counts as free, because the agent takes it
+// back if a raise of the ordinary size needs the room.
 func NewLedger(inventory Inventory, own *pods.Set) *Ledger {
 	// If the workload is one node pool of a DaemonSet, the pods in its other pools stay neighbours.
 	isOwn := map[types.UID]bool{own.Workload.UID: own.Workload.Pool.Name == ""}
 	for _, pod := range own.All {
 		isOwn[pod.UID] = true
 	}
-	delete(isOwn, "")
+	delete(isOwn, "") // An empty UID must not match the pods that have no controller.
 	isOfWorkload := func(pod *Neighbour) bool {
 		isOfDeployment := own.Workload.Kind == pods.Deployment && pod.deployment == own.Workload.Name && pod.Namespace == own.Workload.Namespace
 		return isOwn[pod.UID] || isOwn[pod.controller] || isOfDeployment
@@ -168,6 +171,7 @@ func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amoun
 		if kept.node != node || kept.owner == exceptOwner {
 			continue
 		}
+		// Room is not kept on a node that the successor cannot use, or that lacks even the least memory with which it could start.
 		if kept.mayRunOn != nil && !kept.mayRunOn(l.nodeNamed(node)) {
 			continue
 		}
@@ -187,6 +191,7 @@ func (l *Ledger) keptOn(node string, r pods.Resource, exceptOwner string) (amoun
 // size that they have.
 func (l *Ledger) leastSizeOf(pod *Neighbour) pods.Size {
 	for _, kept := range l.inventory.Kept {
+		// The entry for AnyNode is that of a Pending pod which fits nowhere yet.
 		if kept.node == AnyNode && kept.pod == pod.UID && kept.owner != workloadOwner(l.own.Workload) {
 			return kept.size
 		}
@@ -280,7 +285,7 @@ type Occupant struct {
 }
 
 // OccupantsBeside returns the pods of other workloads that request a resource on the node of a pod, the largest first. It also returns
-// what those of other namespaces request together.
+// foreign, which is what those of other namespaces request together.
 func (l *Ledger) OccupantsBeside(pod *pods.Replica, r pods.Resource) (occupants []Occupant, foreign int64) {
 	for _, other := range l.inventory.Neighbours {
 		request := other.size[r].Request

@@ -15,8 +15,8 @@ import (
 )
 
 // The agent lends CPU to pods for a while: temporary CPU during a surge of load, or a boost while a pod starts. Such a loan must not keep
-// another pod from CPU that it needs for good. That need is called a claim. It is a lasting raise that does not fit, a pod that a quota has
-// refused, or a pod that finds no node.
+// another pod from CPU that it needs for good. That need is called a claim. A claim is a raise of a pod's ordinary (lasting) size that does
+// not fit, a pod that a quota has refused, or a pod that finds no node.
 //
 // There is one rule: when a node or a quota has no room for a claim, lending is paused there, and all loans there are returned.
 
@@ -77,7 +77,7 @@ func (l Loan) places() (places []Place) {
 type Cluster struct {
 	Inventory
 
-	Commitments []Commitments
+	Commitments []Commitments // the loans and claims of each container that the agent sizes
 	// FailedCreates are the Events by which controllers say that a pod was refused, in the namespaces that have loans.
 	FailedCreates []corev1.Event
 }
@@ -85,7 +85,7 @@ type Cluster struct {
 // LoanPauses lists the places where lending is paused, so that no pod may have a loan there. It is immutable, and nil means that nothing is
 // paused. It is kept only in memory: after a restart of the agent, some loans are at worst made and returned once more.
 type LoanPauses struct {
-	until  map[Place]time.Time
+	until  map[Place]time.Time // when each pause ends
 	trials map[trial]time.Time // when each began
 }
 
@@ -128,6 +128,7 @@ func (r *LoanPauses) Renewed(cluster *Cluster, now time.Time) *LoanPauses {
 	for _, commitments := range cluster.Commitments {
 		loans, claims = append(loans, commitments.Loans...), append(claims, commitments.Claims...)
 	}
+	// lent has the millicores of requests that are lent in each place. A place where only limits are lent has an entry too.
 	lent, borrowers := map[Place]int64{}, map[types.UID]bool{}
 	for _, loan := range loans {
 		borrowers[loan.Pod] = true
@@ -176,6 +177,9 @@ func findRefusals(events []corev1.Event, now time.Time) (places []Place) {
 
 // makeRoomForWaitingPods pauses lending on one node for each controller whose pod waits for CPU, and would fit there without the loans. The
 // agent does not know all of the scheduler's rules. So it tries one node, and lends there again if the pod is not scheduled there.
+//
+// It first goes through the running trials, and turns each that has succeeded into a full pause. It then starts a trial for each controller
+// that has none running.
 func (r *LoanPauses) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int64, now time.Time) {
 	ledger, isTrying := newLedger(cluster.Inventory, nil), map[types.UID]bool{}
 	for t, began := range r.trials {
@@ -188,7 +192,7 @@ func (r *LoanPauses) makeRoomForWaitingPods(cluster *Cluster, lent map[Place]int
 		}
 	}
 	nodesWithLoans := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(node corev1.Node) bool { return lent[Place{Node: node.Name}] == 0 })
-	for _, pod := range ledger.onNode[""] {
+	for _, pod := range ledger.onNode[""] { // These pods have no node.
 		controller := cmp.Or(pod.controller, pod.UID)
 		if !pod.claimsLentCPU(now) || isTrying[controller] {
 			continue
@@ -227,5 +231,6 @@ func (l *Ledger) lacksOnlyLentCPU(pod *Neighbour, node *corev1.Node, lent int64)
 		return false // There is room already, so something else keeps the pod away.
 	}
 	free[pods.CPU].Request += lent
+	// countCopiesOn checks the node's other limits, such as its number of pods and its GPUs.
 	return !free.IsBelow(pod.size) && pod.countCopiesOn(node, others) > 0
 }

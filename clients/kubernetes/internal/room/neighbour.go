@@ -16,16 +16,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// Neighbour is a summary of a pod that takes capacity of a node or a quota, or that waits for a node. The Ledger adds up neighbours to find
-// out what is free. The agent keeps one for each pod of the cluster, so it holds little more than numbers and labels. It is immutable.
+// Neighbour is a summary of a pod that takes capacity of a node or a quota, or that waits for a node. The agent adds up neighbours to find
+// out what is free. It keeps one for each pod of the cluster, so a Neighbour holds little more than numbers and labels. It is immutable.
 type Neighbour struct {
 	UID                   types.UID
 	Namespace, Name, Node string
 
 	class
 
-	size       pods.Size // of the whole pod; during a resize, the larger of the two sizes
-	controller types.UID
+	size       pods.Size   // of the whole pod; during a resize, the larger of the two sizes
+	controller types.UID   // empty if the pod has none
 	deployment string      // the name of the Deployment behind that controller, if any
 	waiting    *waitingPod // nil unless the pod has no node, and would take capacity that is or becomes free
 
@@ -48,7 +48,7 @@ type otherRequest struct {
 // countCopiesOn returns how many pods like this one fit on a node beside the other pods. It considers the node's limit on pods and
 // resources such as GPUs, but not CPU and memory.
 func (n *Neighbour) countCopiesOn(node *corev1.Node, others []*Neighbour) int64 {
-	copies := int64(math.MaxInt32)
+	copies := int64(math.MaxInt32) // No limit is known yet.
 	if most, ok := node.Status.Allocatable[corev1.ResourcePods]; ok {
 		copies = most.Value() - int64(len(others))
 	}
@@ -89,8 +89,8 @@ func RequiredAntiAffinity(spec *corev1.PodSpec) []corev1.PodAffinityTerm {
 
 // waitingPod has what is needed to tell which nodes could take a Pending pod.
 type waitingPod struct {
-	since     time.Time
-	lacksCPU  bool
+	since     time.Time   // when the pod was found unschedulable; zero if it is only queued
+	lacksCPU  bool        // the scheduler says "Insufficient cpu"
 	placement *corev1.Pod // with only its node selector, affinity and tolerations
 }
 
@@ -99,9 +99,9 @@ type waitingPod struct {
 type class struct {
 	priority      int32
 	priorityClass string
-	isJob         bool
-	hasDeadline   bool
-	hasAffinity   bool
+	isJob         bool // it runs once, and is not replaced
+	hasDeadline   bool // for the quota scopes Terminating and NotTerminating
+	hasAffinity   bool // it has any affinity, so the quota scope CrossNamespacePodAffinity may apply
 }
 
 func classOf(pod *corev1.Pod) class {

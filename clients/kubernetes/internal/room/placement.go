@@ -23,13 +23,14 @@ import (
 // controller creates in its place, must find a node.
 //
 // A Placer is no copy of the scheduler. It evaluates requests, node affinity, taints, declared features, volumes and required
-// anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger needs the pods of all nodes.
+// anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger, which has the nodes and the pods of other
+// workloads, must know the pods of all nodes.
 //
 // The sizes that its methods take are those of the whole pod.
 type Placer struct {
 	ledger *Ledger
 	pod    *corev1.Pod
-	self   *Neighbour
+	self   *Neighbour // the summary of pod
 
 	nodes    []*corev1.Node          // those that the pod's node affinity, tolerations and volumes allow now
 	siblings map[string][]*Neighbour // by node: the workload's other pods, also those that are terminating
@@ -40,6 +41,7 @@ type Placer struct {
 	spreads []spread
 }
 
+// spread is a topology spread constraint, with the number of other pods that it selects in each domain.
 type spread struct {
 	corev1.TopologySpreadConstraint
 
@@ -55,7 +57,7 @@ type competitor struct {
 }
 
 // Placer returns the Placer for a pod. If the pod has a node, the answers are about its successor, at a time when the pod has left that
-// node.
+// node. reachesVolumes reports whether the pod could mount its volumes on a node.
 func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool) *Placer {
 	p := &Placer{ledger: l, pod: pod, self: NeighbourOf(pod), siblings: map[string][]*Neighbour{}, excludedDomains: map[string]map[string]bool{}}
 	for _, sibling := range l.own.All {
@@ -63,7 +65,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 			p.siblings[other.Node] = append(p.siblings[other.Node], other)
 		}
 	}
-	for _, other := range p.podsOn("") {
+	for _, other := range p.podsOn("") { // These pods have no node.
 		if other.waiting != nil {
 			p.competitors = append(p.competitors, competitor{other, schedulingFilter(other.waiting.placement), l.leastSizeOf(other)})
 		}
@@ -75,6 +77,7 @@ func (l *Ledger) Placer(pod *corev1.Pod, reachesVolumes func(*corev1.Node) bool)
 	for i := range l.inventory.Nodes {
 		node := &l.inventory.Nodes[i]
 		for _, other := range p.podsOn(node.Name) {
+			// The scheduler applies anti-affinity in both directions: the new pod's own, and that of the pods which run already.
 			p.excludeDomains(node, antiAffinityKeys(p.self, other))
 			p.excludeDomains(node, antiAffinityKeys(other, p.self))
 			p.excludeDomains(node, antiAffinityKeys(other, &relabelled))
@@ -113,6 +116,7 @@ func (p *Placer) excludeDomains(node *corev1.Node, keys []string) {
 	}
 }
 
+// podsOn returns a new slice with all pods on a node, except for the Placer's own pod.
 func (p *Placer) podsOn(node string) []*Neighbour {
 	return slices.Concat(p.ledger.onNode[node], p.siblings[node])
 }
@@ -225,7 +229,9 @@ func (p *Placer) UnknownConstraint() string {
 	}
 }
 
-// HasRoomForMore reports whether count new pods would all get a node at once if they had size in place of smaller.
+// HasRoomForMore reports whether count new pods would all get a node at once if the agent raised them from smaller to size. If the pod has
+// a constraint that the Placer does not evaluate, the scheduler may allow only some nodes. The larger size then also has to fit wherever
+// the smaller one does.
 func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 	if p.UnknownConstraint() != "" && !p.FitsWhereverSmallerDoes(count, smaller, size) {
 		return false
@@ -239,6 +245,7 @@ func (p *Placer) HasRoomForMore(count int64, smaller, size pods.Size) bool {
 		others := p.withoutCompetingSiblings(size)
 		p, count = others, count+int64(len(p.competitors)-len(others.competitors))
 	}
+	// Count the new pods that fit. With an anti-affinity to its own replicas, each topology domain takes only one.
 	domains := map[string]int64{}
 	for _, node := range p.nodes {
 		fitting := p.countOn(node, size)
@@ -329,6 +336,7 @@ func (p *Placer) wouldPreemptOn(size pods.Size, mayRunOn func(*corev1.Node) bool
 	if !p.ledger.inventory.SeesAllPods || p.ledger.inventory.Nodes == nil {
 		return true
 	}
+	// The scheduler may preempt on a node that has a pod of lower priority, if the new pod fits beside the pods of higher priority.
 	isVictim := func(other *Neighbour) bool { return other.priority >= 0 && other.priority < p.self.priority }
 	return slices.ContainsFunc(p.ledger.inventory.Nodes, func(node corev1.Node) bool {
 		if !slices.ContainsFunc(p.podsOn(node.Name), isVictim) || !mayRunOn(&node) {
@@ -357,11 +365,12 @@ func (p *Placer) ownNode() *corev1.Node {
 func (p *Placer) WhyNotOwnNode(size pods.Size) string {
 	node := p.ownNode()
 	if node == nil {
-		return "" // The agent may not read nodes, as with the RBAC rules of early releases.
+		return "" // The agent may lack the permission to read nodes.
 	}
 	switch {
 	case !slices.Contains(p.nodes, node): // It has been cordoned or tainted since.
 		return "its own node takes no new pods"
+	// If not even an empty pod fits, the cause is not CPU or memory, but an anti-affinity, for example.
 	case p.countOn(node, pods.Size{}) == 0, !p.keepsAffinityOn(node), !p.keepsSpreadOn(node):
 		return "its affinity or spread would keep a new pod off its own node"
 	case p.countOn(node, size) == 0:
@@ -404,6 +413,7 @@ func (p *Placer) keepsAffinityOn(node *corev1.Node) bool {
 // keepsSpreadOn reports whether a new pod on a node would satisfy its required topology spread, even if the domains of all nodes count.
 func (p *Placer) keepsSpreadOn(node *corev1.Node) bool {
 	for _, s := range p.spreads {
+		// As in the scheduler, the emptiest domain counts as 0 while there are fewer domains than minDomains.
 		var fewest int32
 		if len(s.counts) >= int(*cmp.Or(s.MinDomains, new(int32(1)))) {
 			fewest = slices.Min(slices.Collect(maps.Values(s.counts)))
@@ -445,6 +455,7 @@ func requiredAffinity(spec *corev1.PodSpec) []corev1.PodAffinityTerm {
 // nodeFilter returns a function that reports whether the affinity and the tolerations of a pod allow a node, now or once it is ready
 // and no longer cordoned.
 func nodeFilter(pod *corev1.Pod) func(*corev1.Node) bool {
+	// Taints with this prefix stand for passing conditions of the node, so they are ignored.
 	return filterNodes(pod, func(taint *corev1.Taint) bool { return !strings.HasPrefix(taint.Key, "node.kubernetes.io/") })
 }
 
@@ -471,12 +482,12 @@ func featureFilter(pod *corev1.Pod, nodes []corev1.Node) func(*corev1.Node) bool
 	return declares
 }
 
-// filterNodes returns a function that reports whether a pod's node affinity and tolerations allow a node. Only the taints that counts
-// selects have to be tolerated.
-func filterNodes(pod *corev1.Pod, counts func(*corev1.Taint) bool) func(*corev1.Node) bool {
+// filterNodes returns a function that reports whether a pod's node affinity and tolerations allow a node. A taint has to be tolerated only
+// if mustTolerate returns true for it.
+func filterNodes(pod *corev1.Pod, mustTolerate func(*corev1.Taint) bool) func(*corev1.Node) bool {
 	affinity := nodeaffinity.GetRequiredNodeAffinity(pod)
 	repels := func(taint *corev1.Taint) bool {
-		return taint.Effect != corev1.TaintEffectPreferNoSchedule && counts(taint)
+		return taint.Effect != corev1.TaintEffectPreferNoSchedule && mustTolerate(taint)
 	}
 	return func(node *corev1.Node) bool {
 		if _, isTainted := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, pod.Spec.Tolerations, repels, true); isTainted {

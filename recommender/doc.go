@@ -6,27 +6,30 @@
 //
 // # Stages
 //
-// Decide leaves out the signals, such as OOM kills, that the policy only observes. Then it goes through these stages:
+// A signal is an event that shows a shortage, such as an OOM kill. Decide first leaves out the kinds of signal that the policy says only to
+// observe. Then it goes through these stages:
 //
-//  1. Prepare the facts (facts.go). newFacts works on a copy of the history: it finds the author of each past change, and removes what
+//  1. Prepare the facts (facts.go). newFacts works on a copy of the history: it finds who made each past resize, and removes what
 //     no longer counts, such as the kills of a release that was rolled back. It then asks the policy's [Rule] what the usage calls for.
 //  2. Revert the overrides that have ended (override_revert.go). An override is what a person has set for a time: here a pin,
-//     which is a chosen size, or a minimum. The third kind, a hold, is applied by the server.
+//     which is a chosen size, or a minimum. The third kind, a hold, stops all changes and is applied by the server.
 //  3. Find the floors (floor.go). A [Floor] is the least that the service should have for one cause, such as a past OOM kill.
 //     Each floor sees only the facts, and no other floor.
-//  4. Take the highest of the rule's amount and the floors, within the caps on raises (floor.go). That is Decision.Need.
+//  4. Take the highest of the rule's amount and the floors, within the caps that keep a leak from being raised for ever (floor.go).
+//     That is Decision.Need.
 //  5. Round the need to a size that the policy allows (recommend.go, fit.go, range.go). That is Decision.Recommended.
 //  6. Hold back what may not change now, such as during a cool-down (guardrails.go). What is left is Decision.Target.
 //  7. Explain the result: pick the deciding reason for each resource, and add advice for the service's owner.
 //
-// These sizes are requests. capacity.go derives the limits for stages 5 and 6. After Decide, the server may hold back more (hold.go).
-// Under a policy with groups, the service keeps its size, and a [GroupRule] decides about groups of replicas beside it (groups.go).
+// These sizes are requests. capacity.go derives the limits for stages 5 and 6. After Decide, the server may hold back more (hold.go). Some
+// services, such as a TiDB cluster, grow by getting separate groups of replicas beside them. Under a policy with such groups, the service
+// keeps its size, and a [GroupRule] sizes the groups (groups.go).
 //
 // One call of Decide may run all or some of the stages again, on changed input, to learn what the size would be:
 //
-//   - without an override that has ended, or with the minimums for certain hours in force never or all week;
-//   - without the temporary CPU for a surge of load;
-//   - without the holds for missing data or for a new service;
+//   - without an override that has ended, or as if a minimum for certain hours of the day applied never, or always;
+//   - without the CPU that was added only for the duration of a surge of load;
+//   - without the floors that forbid a scale-down because data are missing or the service is new;
 //   - after a rollback to an earlier release, or if the owner followed the advice;
 //   - if the observed signals counted.
 //
@@ -41,7 +44,8 @@
 //	hpa_       with hpa.go, services that an autoscaler scales: a floor (stage 3), a guardrail (stage 6) and advice (stage 7)
 //	explain_   the calculation in words, the deciding reasons and advice (mostly stage 7)
 //
-// floor.go lists all floors. A few of them lie with their subject instead, as in past_owner.go and input_pods.go.
+// The owner's size is the last size that a person chose. floor.go lists all floors. A few of them lie with their subject instead, as in
+// past_owner.go and input_pods.go.
 //
 // manual_test.go checks the amounts and times in docs/reference/floors.md, and guards_test.go has a case for each floor and guardrail.
 //

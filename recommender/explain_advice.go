@@ -52,14 +52,17 @@ const (
 
 // adviseSmallerHeap advises a lower value for a fixed heap that is far above the usage. It makes the decision a second time with that
 // value, so that the advice promises exactly what following it would free.
+//
+// A setting is the memory that the container's program is configured to use, such as -Xmx. EffectiveSettings lists its reported values,
+// oldest first. Window is the last 8 days.
 func adviseSmallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
 	settings := h.EffectiveSettings()
 	if len(settings) == 0 || d.Modes.Memory == ModeOff || !h.mayAdviseHeap(settings) {
 		return nil
 	}
-	s, peak := settings[len(settings)-1], h.MemoryPeak(h.Now.Add(-Window))
+	heap, peak := settings[len(settings)-1], h.MemoryPeak(h.Now.Add(-Window))
 	advised := roundHeapUp(WithHeadroom(peak, heapHeadroom))
-	if advised > times(1-leastFreedShare, s.Bytes) || !h.hasStableMemory(peak) {
+	if advised > times(1-leastFreedShare, heap.Bytes) || !h.hasStableMemory(peak) {
 		return nil
 	}
 	withAdvice := *h
@@ -69,17 +72,18 @@ func adviseSmallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
 	}
 	newDecision := decide(p, &withAdvice, &allStages)
 	freed := d.Recommended.MemoryBytes - newDecision.Recommended.MemoryBytes
+	// Withheld means that the scale-down would not be made, because the policy forbids it or the data are in doubt.
 	if newDecision.Withheld[size.Memory] || freed < max(leastFreedBytes, times(leastFreedShare, d.Recommended.MemoryBytes)) {
 		return nil
 	}
 	replicas := cmp.Or(h.MeanReplicas(), float64(h.Current.Replicas))
 	format := func(bytes int64) string { return size.FormatMemory(ceilDiv(bytes, 1<<20) << 20) }
 	return []OwnerAdvice{{
-		Kind: AdviceHeap, Setting: s.Name, Present: s.Bytes, Advised: advised,
+		Kind: AdviceHeap, Setting: heap.Name, Present: heap.Bytes, Advised: advised,
 		FreedCPUMillis:   int64(replicas * float64(d.Recommended.CPUMillis-newDecision.Recommended.CPUMillis)),
 		FreedMemoryBytes: int64(replicas * float64(freed)),
 		Sentence: fmt.Sprintf("Lowering `%s` from %s to %s would free %s for each replica, which used at most %s in the last %s, "+
-			"but leaves less heap for a higher load.", s.Name, format(s.Bytes), format(advised), format(freed), format(peak), h.DescribeWindow(Window)),
+			"but leaves less heap for a higher load.", heap.Name, format(heap.Bytes), format(advised), format(freed), format(peak), h.DescribeWindow(Window)),
 	}}
 }
 
@@ -94,11 +98,11 @@ func (h *History) mayAdviseHeap(settings []Setting) bool {
 	}
 	switch {
 	case !s.Heap, s.Mode == SettingFollows:
-		return false
+		return false // The setting is a cache, or it is a share of the memory limit and so shrinks with the limit.
 	case h.Pods.Stateful:
 		return false // The heap of a database may hold a cache that is not warm yet.
 	case len(h.Signals) > 0, len(h.NearLimit) > 0, slices.ContainsFunc(h.Incidents, isRecentIncident):
-		return false // A replica may have been stopped before it reached its peak.
+		return false // A replica ran short of memory or crashed, so it may have been stopped before it reached its peak.
 	case slices.ContainsFunc(settings, isRecentOtherValue):
 		return false // A part of the usage was measured with another heap size.
 	default:
@@ -133,6 +137,7 @@ func (h *History) hasStableMemory(peak int64) bool {
 // roundHeapUp rounds up to one of eight even steps between two powers of two, such as 1024, 1152, 1280 MiB and so on.
 func roundHeapUp(bytes int64) int64 {
 	bytes = max(bytes, smallestHeap)
+	// The highest power of two in bytes is 1 << (Len64-1), and an eighth of that is 1 << (Len64-4).
 	step := int64(1) << (bits.Len64(uint64(bytes)) - 4)
 	return ceilDiv(bytes, step) * step
 }

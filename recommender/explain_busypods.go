@@ -27,7 +27,7 @@ func reportFewBusyPods(d *draft) {
 	if !h.Pods.OnePerNode {
 		return
 	}
-	var slots, busiest, total int64
+	var slots, busiest, total int64 // busiest and total are sums over the slots, in millicores
 	for _, slot := range h.Since(h.Now.Add(-24 * time.Hour)) {
 		// A slot with another number of pods was measured on other nodes. A new node pool, for example, inherits such slots.
 		if int64(slot.CPUReplicas) == h.Current.Replicas {
@@ -40,7 +40,8 @@ func reportFewBusyPods(d *draft) {
 	if 3*total > busiest*h.Current.Replicas {
 		return // The average pod uses more than a third of what the busiest one does.
 	}
-	busy := max(1, (total+busiest/5)/busiest) // A pod with four fifths of the highest usage counts too.
+	// Adding a fifth before the division rounds 1.8 up to 2, so that a pod with four fifths of the highest usage counts as busy too.
+	busy := max(1, (total+busiest/5)/busiest)
 	verb := "decide"
 	if busy == 1 {
 		verb = "decides"

@@ -19,7 +19,8 @@ var usageCauses = []string{
 	reason.NeedsMoreCPU, reason.NeedsLessCPU, reason.CPUUsed, reason.NeedsMoreMemory, reason.NeedsLessMemory, reason.MemoryUsed,
 }
 
-// noteRoutine sets the cause ROUTINE on each routine change in the target. If the target has only such changes, it also adds a remark.
+// noteRoutine sets the cause ROUTINE on each routine change in the target. If the target has only such changes, it also adds a remark. The
+// target is the size that the decision d wants applied now, and d.Adjustment is zero for a resource that the target leaves as it is.
 func (d *draft) noteRoutine() {
 	hasRoutine, hasOther := false, false
 	for _, r := range size.Resources {
@@ -34,8 +35,8 @@ func (d *draft) noteRoutine() {
 	}
 }
 
-// isRoutine reports whether the change of a resource is small, is not urgent, and only follows the usage. A change of the memory limit is
-// never routine.
+// isRoutine reports whether the change of a resource is small, is not urgent, and only follows the usage. That requires a request which is
+// resized often and in place (followsLoad). A change of the memory limit is never routine.
 func (d *draft) isRoutine(r size.Resource) bool {
 	a, from, to := d.Adjustment(r), d.Current.Get(r), d.Target.Get(r)
 	switch {

@@ -8,7 +8,8 @@ import (
 )
 
 // This file builds the explanation of how each recommended amount was calculated. The explanation of memory could have three lines: the
-// peak usage was 800 MiB; with headroom that is 920 MiB; rounded up, it is 1 GiB. Each stage of a decision appends its own line.
+// peak usage was 800 MiB; with headroom that is 920 MiB; rounded up, it is 1 GiB. Each stage of a decision appends its own line to the
+// draft, which is the decision while it is being computed.
 
 // Step explains one part of a decision, such as the amount of one resource, in words and numbers.
 type Step struct {
@@ -64,14 +65,15 @@ func (d *draft) step(r size.Resource) *Step { return findStep(d.Steps, r) }
 // note adds a line to the explanation of a resource, without changing the amount.
 func (d *draft) note(r size.Resource, text string) { addLine(&d.Steps, r, Line{text, d.Need.Get(r)}) }
 
-// setNeed changes the amount of a resource that the service needs, and adds a line that says why. Every change of the rule's amount goes
-// through setNeed, so that the explanation has no gaps.
+// setNeed changes the amount of a resource that the service needs, and adds a line that says why. The policy's rule computes the first
+// amount from the usage, and every later change goes through setNeed, so that the explanation has no gaps.
 func (d *draft) setNeed(r size.Resource, amount int64, why string) {
 	d.Need.Set(r, amount)
 	d.note(r, why)
 }
 
-// conclude ends the step of a resource with the recommended amount, unless it ends with that already.
+// conclude ends the step of a resource with the recommended amount, unless the text of its last line already ends with that amount. A
+// recommended amount of 0 means that there is no recommendation, so it gets no line.
 func (d *draft) conclude(r size.Resource) {
 	step, recommended := d.step(r), d.Recommended.Get(r)
 	last := &step.Lines[len(step.Lines)-1]

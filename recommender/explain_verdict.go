@@ -16,6 +16,9 @@ import (
 // The policy's rule computes an amount from usage. A floor is a minimum with another cause, such as that kill, and a hold is a floor that
 // only forbids a scale-down. The highest of these amounts is the need. Fitted to the sizes that the policy allows, it is the
 // recommendation. Guardrails, such as a cool-down, may then keep the target (what is applied now) from following the recommendation.
+//
+// An override is a size that a person has asked for: a pin (a chosen size) or a minimum. When it ends, a revert restores the earlier size.
+// The draft d is the decision while it is being computed, and a floor's request is the request that satisfies that floor.
 
 // Verdict says what decides the amount of one resource. It is zero for a resource that simply fits its usage.
 type Verdict struct {
@@ -45,6 +48,7 @@ type Finding struct {
 // findingOf returns the cause of a floor as a Finding. It uses the short form of the floor's message if there is one.
 func (d *draft) findingOf(floor *Floor) Finding {
 	found := Finding{Reason: Reason{floor.Cause.Code, cmp.Or(floor.brief, floor.Cause.Message)}, Amount: floor.evidence, Release: floor.release}
+	// During a revert, d.pins holds a pin that the recommender has made itself, and floorPin is the person's pin whose end matters.
 	if pin := d.pins[floor.Resource]; pin != nil && found.Code == reason.Pinned {
 		found.End = cmp.Or(pin.floorPin, pin).End
 	}
@@ -57,6 +61,7 @@ func (d *draft) findingOf(floor *Floor) Finding {
 // recordObstacle records what holds the change of a resource back. The first obstacle is kept, unless it will end by itself and the new one
 // will not.
 func (v *Verdict) recordObstacle(why Reason, end time.Time) {
+	// The mode observe-only counts as a delay elsewhere, but only a person can end it.
 	endsByItself := func(code string) bool { return reason.OnlyDelays(code) && code != reason.ObserveOnly }
 	outlasts := endsByItself(v.Obstacle.Code) && !endsByItself(why.Code)
 	if v.Obstacle.Code == "" || outlasts {
@@ -68,7 +73,7 @@ func (v *Verdict) recordObstacle(why Reason, end time.Time) {
 func (d *draft) verdict(r size.Resource) Verdict {
 	isUrgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.isOld }) != nil
 	staysAsItIs := d.direction(r, d.Target, d.TargetLimits) == 0
-	bound := d.limitedBy[r]
+	bound := d.limitedBy[r] // the maximum or the cap that gives the service less than it needs, if there is one
 	switch {
 	case d.raises(r), d.raisesLimitAlone(r):
 		return Verdict{Cause: d.causeOfRaise(r), Obstacle: d.Verdicts[r].Obstacle, Urgent: isUrgent}
@@ -76,19 +81,22 @@ func (d *draft) verdict(r size.Resource) Verdict {
 		return Verdict{Cause: d.causeOfNeed(r), Obstacle: bound, Urgent: isUrgent}
 	case d.changes(r):
 		v := Verdict{Cause: d.causeOfScaleDown(r), Obstacle: d.Verdicts[r].Obstacle}
-		endsSooner := d.Partial.Get(r) > d.Recommended.Get(r) // The policy allows only a part at once.
-		if v.Cause.Code == needsLess[r] && !endsSooner {
+		isPartial := d.Partial.Get(r) > d.Recommended.Get(r) // The policy allows only a part at once, so no floor is reached yet.
+		if v.Cause.Code == needsLess[r] && !isPartial {
 			v.Floor = d.floorOfScaleDown(r)
 		}
 		return v
 	case bound.Code != "" && bound.Code != reason.PolicyMaximum:
+		// The service is short of memory, and only a person can help. Slow reads that bypass the page cache are the one such case that is
+		// not urgent.
 		return Verdict{Obstacle: bound, Urgent: bound.Code != reason.DirectReads}
 	default:
 		return d.verdictOfUnchanged(r)
 	}
 }
 
-// raisesLimitAlone reports whether a floor raises the limit although the request does not rise, as when that follows the load.
+// raisesLimitAlone reports whether a floor raises the limit although the request does not rise, as when the request tracks the recent load
+// below a separate limit.
 func (d *draft) raisesLimitAlone(r size.Resource) bool {
 	return d.limitFloor(r) != nil && d.RecommendedLimits.Get(r) > d.CurrentLimits.Get(r)
 }
@@ -139,6 +147,8 @@ func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	switch {
 	case d.Recommended.Get(r) < d.Need.Get(r) && d.limitedBy[r].Code == reason.PolicyMaximum:
 		return d.limitedBy[r]
+	// CPU that was added for a surge of load is given back. In the first case, a part of it stays: Lasting.Target is the CPU without any of
+	// it.
 	case code == reason.CPUGivenBack && cpuOf(d.Recommended, d.RecommendedLimits).exceeds(d.Lasting.Target):
 		return Finding{Reason: Reason{code, "the surge has eased"}}
 	case code == reason.CPUGivenBack:
@@ -152,7 +162,8 @@ func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	}
 }
 
-// floorOfScaleDown returns the floor that stops a scale-down above what the rule asks for, or the zero Finding.
+// floorOfScaleDown returns the floor that stops a scale-down above what the rule asks for, or the zero Finding. The floor at the peak
+// memory usage is skipped, because the usage is the verdict's Cause already.
 func (d *draft) floorOfScaleDown(r size.Resource) Finding {
 	floor := d.highestFloor(r, func(f *Floor) bool { return f.request == d.Need.Get(r) && f.Cause.Code != reason.MemoryUsed })
 	if floor == nil || floor.request <= d.policy.roundUp(r, d.ruleNeed.Size.Get(r)) {
@@ -187,6 +198,7 @@ func (d *draft) verdictOfUnchanged(r size.Resource) Verdict {
 		return Verdict{Obstacle: d.findingOf(override)}
 	}
 	asked := d.ruleNeed.Size.Get(r)
+	// Without floors, would the rule's amount be low enough for a resize? MinChange.Down is the smallest scale-down that the policy makes.
 	wouldFall := asked > 0 && float64(d.policy.roundUp(r, asked)) < (1-d.policy.MinChange.Down)*float64(current)
 	if !wouldFall {
 		return Verdict{}
@@ -195,6 +207,7 @@ func (d *draft) verdictOfUnchanged(r size.Resource) Verdict {
 	// Prefer a floor for a real need to a hold. A hold tells people to wait or to supply data, which would be in vain while the service
 	// needs the amount anyway.
 	needed := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindNeed && keeps(f) })
+	// The floor that sets the amount wins even so, unless it is a provisional hold, such as that for a new service or for gaps in the data.
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides })
 	if deciding != nil && !isProvisional(deciding.Cause) {
 		needed = deciding
@@ -207,8 +220,8 @@ func (d *draft) verdictOfUnchanged(r size.Resource) Verdict {
 		v.Obstacle = d.minimumFinding(r)
 	case floor == nil, floor.isUsage():
 		return Verdict{}
-	// What is left to lower is too little for a resize.
 	case floor.Cause.Code == reason.PolicySize, reason.IsRevert(floor.Cause.Code):
+		// What is left to lower is too little for a resize.
 		return Verdict{}
 	default:
 		v.Obstacle = d.findingOf(floor)
@@ -235,6 +248,7 @@ func (d *draft) maximumFinding(r size.Resource, most int64) Finding {
 // usageFinding returns the rule's explanation of a resource under the given code, with the usage as its Amount. The Amount is 0 if the rule
 // did not go by usage, as with the advice of an outside recommender.
 func (d *draft) usageFinding(r size.Resource, code string) Finding {
+	// The rule does not size this resource. Its amount is the one from before an override, so the end of that override is the cause.
 	if d.revertsUnsized[r] {
 		return Finding{Reason: Reason{d.endCode(r), d.describeEnd(r)}}
 	}
@@ -244,6 +258,7 @@ func (d *draft) usageFinding(r size.Resource, code string) Finding {
 		return found
 	}
 	found.Message = step.Text
+	// A rule reports the usage that it went by as a value whose name begins with "used_".
 	if i := slices.IndexFunc(step.Values, func(v Value) bool { return strings.HasPrefix(v.Name, "used_") }); i >= 0 && r != size.Replicas {
 		found.Amount = max(1, int64(step.Values[i].Value))
 	}

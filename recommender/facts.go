@@ -7,6 +7,9 @@ import (
 // This file has the first stage of Decide, which prepares the inputs of all later stages. The policy's rule computes a need from the usage,
 // and each floor is the least that a service should have for one cause, such as a past OOM kill. An override is a size that a person has
 // set for a time: a pin (a chosen size) or a minimum. Arrays of three are indexed by size.Resource.
+//
+// A signal is an event that shows a shortage, such as an OOM kill. A request "follows the load" if it is resized often and in place, to
+// track the recent usage. The agent is the program that applies sizes in the cluster.
 
 // facts is all that a floor may depend on: the policy, the history, and what follows from those two alone. It holds no other floor
 // and no part of the decision, so the order in which floors are found cannot matter.
@@ -15,14 +18,15 @@ type facts struct {
 	history  *History
 	ruleNeed Need // what the policy's rule asks for
 
-	// policyForLimits rounds memory limits. It is the policy without the fine steps of a request that follows the load or the usage.
+	// policyForLimits rounds memory limits. A request that follows the load is rounded to smaller steps than usual (Policy.FineStep), but
+	// its limit is not, so this is the policy from before that adjustment.
 	policyForLimits *Policy
 
 	pins            [3]*Pin            // the pin that decides each resource, or nil
 	overridePeriods [3]*overridePeriod // the changes that overrides have made, if the present amount still comes from them, or nil
 	adoptedRequests [2]int64           // CPU and memory: an override's request that a person has since written into the manifest, or 0
 
-	releases         releaseLog        // nil unless the running releases have changed
+	releases         releaseLog        // which releases have run when; nil unless the running releases have changed
 	abandonedPeriods []abandonedPeriod // when the releases ran that have been rolled back
 	lastRolledBack   *release          // the release that was rolled back last, among those whose signals were dropped, or nil
 
@@ -41,6 +45,7 @@ type facts struct {
 	lastingCPU         CPU  // the current CPU without its temporary part
 	lastingRuleNeed    Need // what the rule would ask for if the service had only lastingCPU
 
+	// These are computed on first use, by the methods memoryBudget, ownersCPU, replay and knowsCache.
 	cachedBudget     *memoryBudget
 	cachedOwnersCPU  CPU
 	cachedReplay     *replay
@@ -50,14 +55,18 @@ type facts struct {
 // newFacts prepares a copy of the history, and asks the rule what the service needs. The order of the calls matters, because each may read
 // what those above it have set.
 func newFacts(p *Policy, h History) *facts {
+	// Widen the policy's bounds, so that a team's settings do not obstruct a pin, and a default maximum does not shrink a larger service.
 	f := &facts{policy: p.forPins(&h).withSoftMaxRaisedTo(h.Current), history: &h}
 
-	// First prepare the past sizes, because everything else reads them. Finding the author of a change needs all signals, so it comes
-	// before the calls that drop some.
+	// Decide whether the CPU request follows the load, which the rule's traits (its settings) ask for. The request has to stay steady
+	// instead if the node capacity that it frees may be gone for good, or if an HPA scales on CPU utilization.
 	f.policyForLimits, h.traits = f.policy, p.Traits()
 	h.needsCalmCPU = f.mayLoseNodeCapacity() || h.Autoscaler.scalesBy(size.CPU)
 	h.traits.FollowsLoad = (h.traits.FollowsLoad || f.followsUnderAverageValue()) && !h.needsCalmCPU
 	h.noteMissingSeries()
+
+	// Prepare the past sizes, because everything else reads them. Finding who made a change needs all signals, so it comes before the
+	// calls that drop some.
 	h.Changes = withAuthors(p, &h)
 	f.forgetAbandonedReleases()
 	h.lasting = withoutTemporaryCPU(h.Changes)
@@ -67,8 +76,9 @@ func newFacts(p *Policy, h History) *facts {
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
 	h.needsCPUHeadroom = f.needsCPUHeadroom()
 
-	// A forced pin and a fixed setting take signals out of the history. The remaining signals decide whether the memory limit protects the
-	// service against rare peaks, so that its request may follow the recent usage.
+	// These calls take signals out of the history: those before a pin that a person has forced, and refusals that a fixed setting has
+	// caused. The remaining signals decide whether the memory limit protects the service against rare peaks, so that its request may follow
+	// the recent usage.
 	f.findPins()
 	f.readSettings()
 	f.decideLimitProtection()
@@ -80,7 +90,8 @@ func newFacts(p *Policy, h History) *facts {
 	f.useFineSteps(f.followsLoad)
 	f.useWholeCores()
 
-	// These two may replace what the rule has asked for.
+	// These two may replace what the rule has asked for: for a service that has temporary CPU, and for a resource that only an override has
+	// changed.
 	f.findLastingCPU()
 	f.revertUnsizedResources()
 	return f
@@ -92,7 +103,7 @@ func (f *facts) ruleSizes(r size.Resource) bool {
 }
 
 // sizesReplicas reports whether the rule, the policy's bounds or an override decide the number of replicas. It ignores whether the rule has
-// asked for replicas this time. Otherwise a gap in the data would hand the replicas back to the service's owner.
+// asked for replicas this time. Otherwise, during a gap in the data, the number of replicas would count as the owner's to set.
 func (f *facts) sizesReplicas() bool {
 	p, h := f.policy, f.history
 	switch {
@@ -117,7 +128,7 @@ func (f *facts) followsLoad(r size.Resource) bool {
 	if r == size.CPU {
 		return f.history.traits.FollowsLoad && !f.policy.relatesResources()
 	}
-	return r == size.Memory && f.history.limitProtects
+	return r == size.Memory && f.history.limitProtects // The limit stays above rare peaks, so the request need not cover them.
 }
 
 // requestFollowsLoad reports whether the CPU request follows the load without taking a limit with it. A lower request then costs

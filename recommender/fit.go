@@ -41,6 +41,7 @@ func (p *Policy) withSoftMaxRaisedTo(current size.Size) *Policy {
 	}
 	largest := current
 	if p.MemoryPerCore > 0 {
+		// The current size may not have the policy's ratio. The maximum has to admit the next size that has it and covers the current one.
 		largest = larger(current, p.fit(current, size.Size{}, allSizes()))
 	}
 	for _, entry := range p.Catalogue {
@@ -79,25 +80,26 @@ func (p *Policy) fit(need, current size.Size, within sizeRange) size.Size {
 }
 
 // fitStep rounds one amount up to a multiple of the step between low and high. If no multiple lies between them, it returns the need,
-// limited to that range.
+// limited to that range. The current amount is kept where rounding would raise it without need, or lower it although the service needs
+// more.
 func fitStep(need, current, step, low, high int64) int64 {
 	if need == 0 { // 0 means unknown: recommend no value
 		return 0
 	}
 	step = max(step, 1)
 	need = min(max(need, low), high)
-	up, down := ceilDiv(need, step)*step, high/step*step
+	roundedUp, highestStep := ceilDiv(need, step)*step, high/step*step
 	switch {
-	case need <= current && current < up && current <= high: // The service has enough, and less than the next step.
+	case need <= current && current < roundedUp && current <= high: // The service has enough already.
 		return current
-	case up <= high:
-		return up
-	case down < low:
+	case roundedUp <= high:
+		return roundedUp
+	case highestStep < low:
 		return need
-	case down < current && current <= high: // The highest allowed step would take something from a service that needs more.
+	case highestStep < current && current <= high: // That step would take something from a service that needs more.
 		return current
 	default:
-		return down
+		return highestStep
 	}
 }
 
@@ -157,6 +159,7 @@ func (p *Policy) neighbours(r size.Resource, amount int64) (lower, higher int64)
 
 // roundUp returns the smallest amount of a resource that the policy allows and that covers the given one. It ignores the maximum.
 func (p *Policy) roundUp(r size.Resource, amount int64) int64 {
+	// neighbours returns a strictly larger amount, so subtract 1 to keep an amount that is allowed already.
 	_, higher := p.neighbours(r, max(amount, p.Min.Get(r))-1)
 	if higher == math.MaxInt64 { // beyond the catalogue
 		return amount
@@ -165,7 +168,8 @@ func (p *Policy) roundUp(r size.Resource, amount int64) int64 {
 }
 
 // roundMemoryDown returns the largest step or catalogue entry up to the given amount, or 0. Like roundUp, it does not change an amount
-// above the catalogue. The decision then names the policy as what limits the service, and not the caller's cap.
+// above the catalogue. Callers round their caps on raises with it. If a cap were lowered to the largest entry, the decision would blame
+// that cap, although it is the catalogue that limits the service.
 func (p *Policy) roundMemoryDown(amount int64) int64 {
 	lower, _ := p.neighbours(size.Memory, amount+1)
 	if _, above := p.neighbours(size.Memory, amount); above == math.MaxInt64 {

@@ -16,6 +16,9 @@ import (
 //
 // A cap is the most that raises of memory may reach, so that a leak cannot grow for ever (past_budget.go). The capacity is the limit, or
 // else the request. CPU that is added for a surge of load is temporary, and the rest is lasting.
+//
+// Facts are the inputs of a decision, and the draft is the decision while it is being computed. A hold is a floor at the present size,
+// which only forbids a scale-down.
 
 // Floor is the least that a service should have of a resource, for one cause. A reason not to scale down is a floor at the present
 // size.
@@ -39,9 +42,9 @@ type Floor struct {
 	cap              int64 // the memory capacity at which its raises stop; 0 means memoryBudget.cap
 	request          int64 // the request that satisfies the floor; set by resolve
 
-	evidence int64  // see Finding.Amount
+	evidence int64  // the number that the cause is about, such as the limit that was too low; 0 if there is none
 	brief    string // replaces a message that is too long to be a part of a sentence
-	release  string // see Finding.Release
+	release  string // the release that was short of memory, if it matters which one that was
 	isOld    bool   // the shortage is so long ago that the service does not seem to suffer now
 }
 
@@ -70,7 +73,7 @@ var floorFuncs = []floorFunc{
 	replicasUsed, holdWhileUnhealthy, autoscaledSize, reservedByInit, sidecarLimits, copiedTemplate, placeholder, missingData, newService, barelySeen,
 }
 
-// findFloors returns the floors in force.
+// findFloors returns the floors in force. It leaves out those that are overruled by a pin, which is a size that a person has chosen.
 func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
 	for _, find := range funcs {
 		floors = append(floors, find(f)...)
@@ -78,7 +81,8 @@ func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
 	return slices.DeleteFunc(f.withoutOverruled(floors), func(floor Floor) bool { return floor.Amount <= 0 && !floor.isAlwaysReported })
 }
 
-// hold returns a floor that forbids a scale-down.
+// hold returns a floor that forbids a scale-down. If the present CPU has a temporary part, the floor is temporary too, so that it does not
+// make that part lasting.
 func (f *facts) hold(r size.Resource, cause Reason, end time.Time) Floor {
 	return Floor{Resource: r, Amount: f.history.Current.Get(r), Cause: cause, End: end, Temporary: r == size.CPU && f.hasTemporaryCPU(), kind: kindHold}
 }
@@ -106,8 +110,13 @@ func (f *facts) asksForMore(floor *Floor) bool {
 	return floor.Amount > f.history.Current.Get(floor.Resource)
 }
 
-// resolve cuts a floor to its cap, and finds the request that satisfies it. If a lasting floor raises a limit, the request rises
-// by the same factor, so an agent that knows only requests and keeps the ratio arrives at that limit too.
+// resolve cuts a floor to its cap, and finds the request that satisfies it.
+//
+// A floor for a limit needs a request too. Some agents (the programs that apply sizes) set only requests, and scale the limit in
+// proportion. So if a lasting floor doubles the limit, it also doubles the request, and such an agent arrives at the same limit.
+//
+// keepsLimit says that the limit is sized apart from the request. limitProtects says that the memory limit covers rare peaks, while the
+// request tracks only the recent usage.
 func (f *facts) resolve(floor Floor) Floor {
 	h, r := f.history, floor.Resource
 	floor.Amount = min(floor.Amount, allSizes().high.Get(r))
@@ -122,7 +131,7 @@ func (f *facts) resolve(floor Floor) Floor {
 		// The limit moves with the request.
 		floor.request = f.requestFor(r, floor.Amount)
 	case !f.asksForMore(&floor): // The limit satisfies it, whatever the request.
-	case floor.Temporary:
+	case floor.Temporary: // A temporary limit can rise without its request.
 		floor.request = h.Current.Get(r)
 	case r == size.Memory && h.limitProtects && !floor.Urgent:
 		// The request follows the usage, and only the limit has to rise. But a limit changes only together with its request, so ask for one
@@ -138,7 +147,9 @@ func (f *facts) resolve(floor Floor) Floor {
 	return floor
 }
 
-// cutToCap lowers a floor of memory to its cap, and says so in the floor's message.
+// cutToCap lowers a floor of memory to its cap, and says so in the floor's message. A floor without a cap of its own has the general cap,
+// eight times the service's earlier size. If the service has reached that already, the result is a limitedFloor, which asks a person for
+// help.
 func (f *facts) cutToCap(floor Floor) Floor {
 	most := cmp.Or(floor.cap, f.memoryBudget().cap())
 	if floor.Limit {
@@ -164,6 +175,7 @@ func (f *facts) cutToCap(floor Floor) Floor {
 // compareFloors sorts floors by resource. Within a resource, the floor that asks for most comes first, and among equal ones the floor that
 // lasts longest.
 func compareFloors(a, b Floor) int {
+	// A zero End means no end, so it is replaced by a time in the far future. Code and message only make the order deterministic.
 	never := time.Unix(1<<40, 0)
 	return cmp.Or(
 		cmp.Compare(a.Resource, b.Resource), cmp.Compare(b.request, a.request), cmp.Compare(b.Amount, a.Amount),
@@ -177,7 +189,7 @@ func (d *draft) applyFloors(floors []Floor) {
 		d.Floors = append(d.Floors, d.resolve(floor))
 	}
 	slices.SortFunc(d.Floors, compareFloors)
-	for _, r := range []size.Resource{size.Memory, size.CPU, size.Replicas} { // The reasons for memory weigh most.
+	for _, r := range []size.Resource{size.Memory, size.CPU, size.Replicas} { // Memory is first, so that its reasons are listed first.
 		d.markDeciding(r)
 		d.applyNeeds(r)
 		d.raiseLimit(r)
@@ -210,8 +222,9 @@ func (d *draft) markDeciding(r size.Resource) {
 	setsRequest := d.highestFloor(r, func(f *Floor) bool { return f.request >= d.Need.Get(r) })
 	if floor := cmp.Or(d.incidentFloorAt(r, setsRequest), setsRequest, d.limitFloor(r)); floor != nil {
 		floor.Decides = true
-		// Floors from the latest usage end every ten minutes. If they set Expires, a fifth of all services would be due at the same moment,
-		// for a scale-down that can wait for the next routine evaluation.
+		// The service is evaluated again when the deciding floor ends. Floors from the latest usage are the exception, because they all end
+		// at the same ten-minute boundary. A fifth of all services would be due at that moment, for a scale-down that can wait for the next
+		// routine evaluation.
 		if floor.Temporary || !floor.isRenewedByUsage {
 			d.expireAt(floor.End)
 		}
@@ -221,8 +234,8 @@ func (d *draft) markDeciding(r size.Resource) {
 // incidentFloorAt returns a memory floor that comes from harm to the service, such as an OOM kill, and that rounds up to the same size as
 // the highest floor. It returns nil if there is none, or if highest is nil.
 //
-// After the raise for a kill, floors such as that for the page cache keep whatever the service has. That is the kill's amount rounded up,
-// so those floors are the highest, and would wrongly be named as the cause of the size.
+// Suppose that a kill asks for 1.2Gi, which is rounded up to 1.25Gi. After the raise, a floor such as that for the page cache keeps the
+// 1.25Gi that the service has. That floor is now the highest, and would wrongly be named as the cause of the size.
 func (d *draft) incidentFloorAt(r size.Resource, highest *Floor) *Floor {
 	if highest == nil || highest.request != d.Current.Get(r) || r != size.Memory {
 		return nil
@@ -243,6 +256,7 @@ func (d *draft) applyNeeds(r size.Resource) {
 		}
 		isHighest := floor.request > byRule && floor.request >= d.Need.Get(r)
 		raisesLimit := floor.Limit && d.asksForMore(floor)
+		// reason.Risk is not empty for a cause from which the service suffers, such as an OOM kill.
 		isRiskAboveRule := floor.request > byRule && reason.Risk(floor.Cause.Code) != ""
 		isShortage := floor.Urgent || raisesLimit || isRiskAboveRule
 		if floor.request > d.Need.Get(r) {
@@ -254,6 +268,8 @@ func (d *draft) applyNeeds(r size.Resource) {
 		case slices.Contains(d.Reasons, floor.Cause):
 		case isHighest || isShortage || floor.isAlwaysReported:
 			d.State, d.Reasons = StateOK, append(d.Reasons, floor.Cause)
+			// Later stages add no reason for a resource that is explained. A floor that is merely always reported does not explain a raise
+			// that the rule asks for.
 			d.explained[r] = d.explained[r] || isHighest || isShortage || byRule <= d.Current.Get(r)
 		}
 	}
@@ -283,6 +299,7 @@ func (d *draft) applyHold(r size.Resource) {
 		d.held = append(d.held, Reason{hold.Cause.Code, fmt.Sprintf("no scale-down of %s: %s", r, hold.Cause.Message)})
 		d.setNeed(r, hold.Amount, "no scale-down: "+hold.Cause.Message+", so it keeps "+Amount(r, hold.Amount))
 	}
+	// A floor that must always be reported, and that no reason mentions so far, becomes a remark.
 	for i := range d.Floors {
 		floor := &d.Floors[i]
 		if floor.Resource == r && floor.isAlwaysReported && !hasCode(slices.Concat(d.limited, d.Reasons, d.held), floor.Cause.Code) {
@@ -299,7 +316,7 @@ func (d *Decision) listFloor(r size.Resource, request int64, cause Reason, end t
 	slices.SortFunc(d.Floors, compareFloors)
 	for i := range d.Floors {
 		if d.Floors[i].Resource == r {
-			d.Floors[i].Decides = i == 0 || d.Floors[i-1].Resource != r
+			d.Floors[i].Decides = i == 0 || d.Floors[i-1].Resource != r // The first floor of a resource is its highest.
 		}
 	}
 }

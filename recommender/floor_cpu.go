@@ -14,6 +14,9 @@ import (
 //
 // These floors are lasting: unlike the temporary CPU of floor_cpu_surge.go, what they add is not given back when the load is over. They are
 // how a service grows if it cannot get temporary CPU. Usage comes in slots of ten minutes.
+//
+// A start is the time in which replicas boot, which takes at least 30 minutes here and often needs much CPU. History.slotRuns yields the
+// slots in runs, each with the state of the service at that time (past), such as its limit and whether it was starting. Window is 8 days.
 
 // These constants say when a service counts as being at its CPU limit, and for how long that matters.
 const (
@@ -35,8 +38,8 @@ const (
 )
 
 // cpuAtLimit doubles the CPU limit of a service that was throttled, or that used all of its CPU for half an hour. The amount is a guess,
-// because usage does not show how much more the service would have used. Each lasting raise is slow, so the floor is also at least halfway
-// between that limit and the CPU that the service's owner last chose.
+// because usage does not show how much more the service would have used. A service that was scaled down far would need many slow doublings
+// to recover. So the floor is also at least halfway between that limit and the CPU that the service's owner last chose.
 func cpuAtLimit(f *facts) []Floor {
 	if !f.limitHidesCPU() {
 		return nil
@@ -50,10 +53,10 @@ func cpuAtLimit(f *facts) []Floor {
 		when = "on " + Date(time.Unix(worst.end-slotSeconds, 0))
 	}
 	cause := Reason{reason.CPUAtLimit, fmt.Sprintf("it was throttled at its CPU limit of %s %s", Amount(size.CPU, worst.limit), when)}
-	amount, owners := shortageFactor*worst.limit, f.ownersCPU().capacity()
-	if halfway := (worst.limit + owners) / 2; halfway > amount {
+	amount, ownersLimit := shortageFactor*worst.limit, f.ownersCPU().capacity()
+	if halfway := (worst.limit + ownersLimit) / 2; halfway > amount {
 		amount = halfway
-		cause.Message += ", and goes halfway back to the " + Amount(size.CPU, owners) + " that its owner gave it"
+		cause.Message += ", and goes halfway back to the " + Amount(size.CPU, ownersLimit) + " that its owner gave it"
 	}
 	return []Floor{{Resource: size.CPU, Amount: amount, Limit: true, Cause: cause, End: end, evidence: worst.limit}}
 }
@@ -86,6 +89,7 @@ func cpuStarved(f *facts) (floors []Floor) {
 	}
 	for _, signal := range f.cpuSignals(f.history.Now.Add(-shortFloorLifetime)) {
 		if signal.Kind == IncidentStarved {
+			// Take the floor that this signal would give for temporary CPU, with the same cap, but let it last for a day and not be urgent.
 			floor := f.floorsForSignal(signal)[0]
 			floor.Amount = min(max(floor.Amount, (signal.CPUMillis+f.ownersCPU().RequestMillis)/2), f.surgeCap().RequestMillis)
 			floor.End, floor.Urgent = signal.Time.Add(shortFloorLifetime), false
@@ -168,10 +172,10 @@ func (f *facts) worstShortage() (worst cpuShortage, end time.Time) {
 	for _, s := range f.shortages() {
 		isBrief := s.longestSlots < atLimitSlots
 		switch {
-		case s.inStart && s.endedByItself:
+		case s.inStart && s.endedByItself: // the first case above
 			longestStart = max(longestStart, s.longestSlots)
-		case s.inStart && (s.longestSlots <= 2*longestStart || isBrief && s.afterRaise):
-		case s.throttled || !isBrief:
+		case s.inStart && (s.longestSlots <= 2*longestStart || isBrief && s.afterRaise): // the second and the third
+		case s.throttled || !isBrief: // A brief shortage counts only if throttling was measured.
 			counting = append(counting, s)
 		}
 	}
@@ -205,15 +209,16 @@ func (f *facts) shortages() (all []cpuShortage) {
 			throttled := slot.ThrottledSeconds >= atLimitThrottled
 			switch {
 			case slot.CPUMillis > past.mostCPU && !throttled: // Usage is above the size, so there is no limit, or the value is wrong.
-			case slot.atLimit(past.cpuLimit) && f.isHandledByTemporaryCPU(slot):
+			case slot.atLimit(past.cpuLimit) && f.isHandledByTemporaryCPU(slot): // This needs no lasting raise.
 			case past.isPastStartTime && slot.atLimit(past.cpuLimit):
 				if ongoing == nil {
 					all = append(all, cpuShortage{})
 					ongoing = &all[len(all)-1]
 				}
 				ongoing.add(past, slot, h.lowestCPULimit(slot))
-			case ongoing != nil:
-				ongoing.endedByItself, ongoing = past.cpuLimit == ongoing.limit && !slot.atLimit(past.cpuLimit), nil
+			case ongoing != nil: // The shortage is over, because the service is below its limit or has started again.
+				ongoing.endedByItself = past.cpuLimit == ongoing.limit && !slot.atLimit(past.cpuLimit)
+				ongoing = nil
 			}
 		}
 	}
@@ -279,9 +284,11 @@ func (f *facts) recurringPeak() usagePeak {
 	if _, start := f.highestPeak(f.history.lastStartBeforeWindow()); start.limit > recurring.limit {
 		recurring = start
 	}
+	// The CPU of such a service is resized in place as its load changes, so only the peaks of its starts need a floor.
 	if f.mayGetTemporaryCPU && f.followsLoad(size.CPU) {
 		return recurring
 	}
+	// Find the second highest peak. The slots next to the highest one may belong to the same peak, so they are skipped.
 	distance := int64(peakDistance / time.Second)
 	before, after := slots[:len(slots)-len(slotsFrom(slots, highest.start-distance+1))], slotsFrom(slots, highest.start+distance)
 	for _, distant := range [][]Slot{before, after} {
@@ -310,16 +317,18 @@ func (h *History) lastStartBeforeWindow() []Slot {
 // highestPeak returns the earliest peak that calls for the highest limit: once among all the slots, and once among the slots of starts.
 // Starts are left out if the pods get a startup boost (extra CPU while they start), because they then need no floor.
 //
-// A peak normally calls for a limit of half its height. But a peak that reached the limit of its time was cut off, and its true height may
-// be that of any earlier limit. Such a peak calls for up to half of the highest limit that the service has had. Otherwise the limit would
-// be halved every 8 days.
+// A peak normally calls for a limit of half its height. But a peak that reached the limit of its time was cut off, and its true height is
+// unknown. Under a limit of 2 cores, a peak of 4 cores looks like one of 2, and would call for only 1 core. The limit would then be halved
+// every 8 days. So such a peak calls for up to half of the highest limit that the service has had.
 func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts usagePeak) {
+	// Pods that may have exclusive cores get no startup boost.
 	h, isBoosted := f.history, f.history.Pods.Known && f.startupBoost() != StartupBoost{} && !f.mayHavePinnedCores()
 	var highestLimit int64
 	for _, change := range h.lastingChanges() {
 		highestLimit = max(highestLimit, change.Limits.CPUMillis)
 	}
 	for past, slots := range h.slotRuns(slots) {
+		// A peak at cutFrom or above counts as cut off, and calls for cutLimit.
 		cutFrom, cutLimit := atLimitFrom*float64(past.cpuLimit), min(past.cpuLimit, h.Limits.CPUMillis, highestLimit/2)
 		for i := range slots {
 			usage, isStart := slots[i].cpuPeak(), !past.isPastStartTime || slots[i].Starting

@@ -16,12 +16,16 @@ import (
 //
 // While a service has temporary CPU, every change of its CPU is temporary, and none goes below the lasting part. Cool-downs, backoffs and
 // probation (the watch for harm after a scale-down) see only the lasting sizes.
+//
+// The policy's rule computes a need from the usage, and a floor is the least that the service should have for one cause. A request "follows
+// the load" if the rule resizes it often and in place. The target is the size that agents, the programs in the cluster, apply now.
 
 // CPU is the CPU request and limit of a replica. A limit of 0 means that there is none, or that it is unknown.
 type CPU struct{ RequestMillis, LimitMillis int64 }
 
 func cpuOf(s size.Size, limits size.Limits) CPU { return CPU{s.CPUMillis, limits.CPUMillis} }
 
+// capacity returns the limit, or the request if there is no limit.
 func (c CPU) capacity() int64 { return cmp.Or(c.LimitMillis, c.RequestMillis) }
 
 func (c *Change) cpu() CPU { return cpuOf(c.Size, c.Limits) }
@@ -59,6 +63,7 @@ func withoutTemporaryCPU(changes []Change) []Change {
 	changes = slices.Clone(changes)
 	for i := range changes {
 		c := &changes[i]
+		// LastingCPU is valid only in a change that alters the CPU. Any other change, such as one of memory, inherits the lasting CPU.
 		if c.cpu() != previous {
 			previous, lasting = c.cpu(), cmp.Or(c.LastingCPU, c.cpu()).atMost(c.cpu())
 		}
@@ -103,6 +108,7 @@ func (f *facts) allowsTemporaryCPU() bool {
 		return false
 	case !f.ruleSizes(size.CPU), h.Current.CPUMillis <= 0:
 		return false
+	// The service runs in Kubernetes, or has temporary CPU at this moment.
 	case h.Pods.Known, h.hadTemporaryCPU(h.Now, h.Now):
 		return true
 	default: // A service outside Kubernetes opts in by sending signals of CPU shortage.
@@ -120,6 +126,7 @@ func (f *facts) findLastingCPU() {
 	if !f.mayGetTemporaryCPU || !h.hadTemporaryCPU(h.Now, h.Now) {
 		return
 	}
+	// Take the least CPU of the last 8 days, or the recorded lasting CPU if that is more.
 	first, after := h.changesDuring(h.Now.Add(-Window), h.Now)
 	for _, change := range h.Changes[first:after] {
 		f.lastingCPU = change.cpu().atMost(f.lastingCPU)
@@ -136,6 +143,7 @@ func (f *facts) findLastingCPU() {
 		f.lastingCPU = grown
 		f.lastingRuleNeed = p.Rule.Need(f.lastingHistory())
 	}
+	// The rule finds the lasting request enough, so this answer replaces the one for the temporary size.
 	if f.lastingRuleNeed.Size.CPUMillis == f.lastingCPU.RequestMillis {
 		f.ruleNeed = f.lastingRuleNeed
 	}
@@ -151,6 +159,7 @@ func (f *facts) grownCPU() CPU {
 	if f.followsLoad(size.CPU) {
 		return lasting // A rule that follows the load asks only for temporary CPU.
 	}
+	// Ask the rule as of 24, 18, 12 and 6 hours ago, and keep its lowest answer.
 	for i := samples; i > 0 && asked > lasting.RequestMillis; i-- {
 		earlier := f.lastingHistory().asOf(f.history.Now.Add(-growthTime * time.Duration(i) / samples))
 		asked = min(asked, f.policy.Rule.Need(earlier).Size.CPUMillis)
@@ -159,6 +168,7 @@ func (f *facts) grownCPU() CPU {
 		return lasting
 	}
 	grown := CPU{RequestMillis: f.policy.roundUp(size.CPU, asked), LimitMillis: lasting.LimitMillis}
+	// The limit grows in proportion, unless it is sized apart from the request and is still above the new request.
 	if !f.keepsLimit(size.CPU) || grown.RequestMillis >= lasting.LimitMillis {
 		grown.LimitMillis = ceilDiv(grown.RequestMillis*lasting.LimitMillis, lasting.RequestMillis)
 	}
@@ -240,13 +250,14 @@ func (d *draft) isSurging() bool {
 	return d.hasTemporaryCPU() || d.highestFloor(size.CPU, func(f *Floor) bool { return f.Temporary && d.asksForMore(f) }) != nil
 }
 
-// isTemporary reports whether the recommended change of a resource is temporary: see [Adjustment].
+// isTemporary reports whether the recommended change of a resource is temporary, which means that another change will soon replace it.
 func (d *draft) isTemporary(r size.Resource) bool {
 	switch {
 	case r != size.CPU:
 		return false
 	case d.requestFollowsLoad():
 		return true
+	// Going below the lasting request is an ordinary scale-down.
 	case d.Recommended.CPUMillis < d.lastingCPU.RequestMillis:
 		return false
 	case d.isSurging():
@@ -269,9 +280,10 @@ func (d *draft) findTemporaryLimit() {
 	for _, floor := range d.Floors {
 		switch {
 		case floor.Resource != size.CPU:
-		case floor.kind == kindHold && floor.Temporary:
+		case floor.kind == kindHold && floor.Temporary: // A hold forbids a scale-down, so the limit stays.
 			d.temporaryLimit = max(d.temporaryLimit, current)
 		case floor.Limit && floor.Amount > d.lastingCPU.LimitMillis:
+			// The floor still needs a part of the temporary limit. A raise above the current limit is in neededLimits already.
 			d.temporaryLimit = max(d.temporaryLimit, min(current, d.policy.roundUp(size.CPU, floor.Amount)))
 			d.expireAt(floor.End)
 		}
@@ -299,8 +311,10 @@ func (d *draft) noteLasting(without *Decision) {
 	case d.requestFollowsLoad():
 		d.Lasting.Target = d.underLastingLimit(target.RequestMillis)
 	case !d.hasTemporaryCPU() && !d.followsLoad(size.CPU):
+		// The surge has only begun, so a lasting raise that is due anyway counts as the lasting part of the target.
 		d.Lasting.Target = cpuOf(without.Target, without.TargetLimits).atLeast(d.lastingCPU).atMost(target)
 	}
+	// The estimate for reports (Provisional) and the part of a change that is allowed at once (Partial) must have no temporary CPU.
 	d.Provisional, d.Partial, d.PartialLimits = without.Provisional, without.Partial, without.PartialLimits
 	// If no CPU turns out to be temporary, Lasting is cleared. An urgent raise for a surge is the exception: it stays temporary even if a
 	// lasting raise covers it, because it would otherwise be queued together with the raises for OOM kills.

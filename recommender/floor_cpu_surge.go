@@ -17,7 +17,8 @@ import (
 // No counter tells how much CPU a service lacks, so the right amount is found by trial: double it, and see whether the shortage goes on.
 // Where CPU is resized in place, each step is cheap, and an excess is soon given back.
 //
-// The owner's size is the last one that a person chose. It caps the raises.
+// The owner's size is the last one that a person chose. Signals raise CPU to at most eight times that size. A signal is an Incident that a
+// source, the program that collects usage, sends at once. A slot is ten minutes of usage, and capacity is the limit, or else the request.
 
 // The default and the range of Policy.SurgeWindow.
 const (
@@ -83,6 +84,7 @@ func (f *facts) floorExtension(signal Incident) time.Duration {
 	}
 	atSignal := h.changeAt(signal.Time)
 	first, after := h.changesDuring(signal.Time, h.Now)
+	// Look for the first raise since the signal. If that raise came only after the window, the window is extended by the wait.
 	for _, change := range h.Changes[first:after] {
 		if !change.cpu().exceeds(atSignal.cpu()) {
 			continue
@@ -95,7 +97,7 @@ func (f *facts) floorExtension(signal Incident) time.Duration {
 	if signal.CPUMillis < atSignal.cpu().RequestMillis && signal.Kind != IncidentNearCPULimit {
 		return 0 // The signal is about an earlier size, which had been raised already.
 	}
-	return signalRepeat - window
+	return signalRepeat - window // No raise has been applied yet, so the floors last until the next signal is due.
 }
 
 // cpuSignals returns the signals of CPU shortage after a time. A signal that names more CPU than the service can have had is probably in
@@ -141,6 +143,7 @@ func (f *facts) floorsForSignal(signal Incident) []Floor {
 // bursts were throttled.
 func (f *facts) floorsForSlot(slot *Slot) []Floor {
 	start, limit := time.Unix(slot.Start, 0), f.history.lowestCPULimit(slot)
+	// Judge the slot as a source would judge a sample. The floors then count from the end of the slot.
 	sample := CPUSample{Time: start, Size: CPU{limit, limit}, UsageMillis: slot.cpuPeak(), Throttled: float64(slot.ThrottledSeconds) / float64(slotSeconds)}
 	if signal, ok := sample.shortage(); ok {
 		floors := f.floorsForSignal(signal)
@@ -163,13 +166,14 @@ func (f *facts) makeTemporary(floor *Floor) {
 
 // surgeCap returns the most CPU that signals may ask for, which is about eight times the owner's size.
 func (f *facts) surgeCap() CPU {
-	owners := f.ownersCPU()
-	// The cap is a multiple of the policy's step, because a size that is rounded up to a step could otherwise exceed it.
+	ownersCPU := f.ownersCPU()
+	// The cap is a multiple of the policy's step, because a size that is rounded up to a step could otherwise exceed it. One doubling is
+	// always allowed, however large the step is.
 	most := func(amount int64) int64 {
 		step := max(f.policy.Step.CPUMillis, 1)
 		return max(maxGrowth*amount/step*step, shortageFactor*amount)
 	}
-	return CPU{most(owners.RequestMillis), most(owners.capacity())}
+	return CPU{most(ownersCPU.RequestMillis), most(ownersCPU.capacity())}
 }
 
 // beyondSurgeCap raises the CPU limit by a quarter for each hour of throttling, once signals have taken it to surgeCap. That lets a service
@@ -186,6 +190,7 @@ func beyondSurgeCap(f *facts) []Floor {
 	if limit < f.surgeCap().LimitMillis {
 		return nil // Signals can still raise the limit.
 	}
+	// The service must have been at its limit in every slot of the last hour, and its CPU must not have changed in that hour.
 	slots := completeSlots(h.Since(later(h.lastCPUChange(), h.Now.Truncate(SlotLength).Add(-growthInterval))), h.Now)
 	if len(slots) < int(growthInterval/SlotLength) || slices.ContainsFunc(slots, func(slot Slot) bool { return !slot.atLimit(limit) }) {
 		return nil
@@ -244,6 +249,7 @@ func (f *facts) describeOngoingShortage() string {
 	h := f.history
 	since := later(h.lastCPUChange(), h.Now.Add(-CPUSignalInterval-signalRepeat))
 	signals := slices.DeleteFunc(f.cpuSignals(since), func(t Incident) bool { return t.Kind == IncidentNearCPULimit })
+	// Sources repeat a signal every ten minutes, so two signals that far apart show an ongoing shortage, if the last is recent.
 	if len(signals) > 0 {
 		first, last := signals[0], signals[len(signals)-1]
 		switch {
@@ -254,6 +260,7 @@ func (f *facts) describeOngoingShortage() string {
 			return "throttled"
 		}
 	}
+	// Without such signals, the last two complete slots must both be throttled.
 	slots := completeSlots(h.Since(later(h.lastCPUChange(), h.Now.Add(-3*SlotLength+time.Second))), h.Now)
 	if len(slots) == 2 && min(slots[0].ThrottledSeconds, slots[1].ThrottledSeconds) >= atLimitThrottled {
 		return "throttled"

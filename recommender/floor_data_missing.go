@@ -15,7 +15,8 @@ import (
 // peaks, and for samples in the wrong unit.
 //
 // Most functions here return holds: floors at the current size, which forbid a scale-down and allow a scale-up. A slot is ten minutes of
-// usage. A service is asleep while it is scaled to zero replicas.
+// usage. A service is asleep while it is scaled to zero replicas. Window is the last 8 days, and a source is a program that reports usage
+// or sizes.
 
 const (
 	// minCoverage is the share of the slots of all replicas that must have usage data.
@@ -54,11 +55,13 @@ func missingData(f *facts) (floors []Floor) {
 	return floors
 }
 
-// noteMissingSeries records in the history which series the source of the usage has said, within the last day, that it lacks. The history
-// may not show that yet, because the size and the labels can come from another source, which lacks nothing.
+// noteMissingSeries marks metrics as missing in the history. The source of the usage sends an incident when it cannot see shared memory or
+// throttling, and such an incident counts for a day. The history's own fields may not say so, because they are filled from the service's
+// size and labels, which can come from another source that lacks nothing.
 func (h *History) noteMissingSeries() {
 	lacks := func(kind IncidentKind) bool { return len(h.incidentsOf(kind, h.Now.Add(-day), h.Now)) > 0 }
 	h.Pods.CacheMayBeShared = h.Pods.CacheMayBeShared || lacks(IncidentSharedUnknown)
+	// Throttling does not matter for a container that has exclusive cores or no CPU limit.
 	if lacks(IncidentThrottlingUnknown) && !h.Pods.PinnedCores && !h.unlimited(size.CPU) {
 		h.MissingSeries[size.CPU] = cmp.Or(h.MissingSeries[size.CPU], "container_cpu_cfs_throttled_periods_total")
 	}
@@ -125,6 +128,7 @@ type coverage struct {
 // coverage compares, for each slot, how many replicas have data with how many ran. Slots that are missing altogether count too.
 func (h *History) coverage(r size.Resource, known []Slot) (c coverage) {
 	recent := h.Now.Unix() - (recentSlots+1)*slotSeconds
+	// slotRuns groups the slots by the state of the service at their time (past). The first 30 minutes after a start are not counted.
 	for _, slots := range [][]Slot{known, gaps(known, h.Now)} {
 		for past, slots := range h.slotRuns(slots) {
 			if !past.isPastStartTime {
@@ -134,6 +138,7 @@ func (h *History) coverage(r size.Resource, known []Slot) (c coverage) {
 				c.addMeasuredSlots(r, slots)
 				continue
 			}
+			// Count all slots as seen, and then subtract the share of the replicas that each one lacks.
 			c.expected += float64(len(slots))
 			c.seen += float64(len(slots))
 			replicas := max(past.fewestReplicas, 1)
@@ -202,6 +207,7 @@ func newService(f *facts) (floors []Floor) {
 		until, untilRecreated := h.knownSince(h.evidenceWindow(r)).Add(wait[r]), recreated.Add(wait[r])
 		switch {
 		case !f.ruleSizes(r):
+		// The workload was deleted and created again, and its earlier usage may be that of another program.
 		case h.Now.Before(untilRecreated) && h.differsFromPredecessor(recreated):
 			message := "its workload was created again on " + Date(recreated) + "; it waits until its usage agrees with that of the earlier one, or until " +
 				Date(f.earliestScaleDown(r, untilRecreated))
@@ -213,8 +219,9 @@ func newService(f *facts) (floors []Floor) {
 	return floors
 }
 
-// knownSince returns when the usage data within a window begin, or the zero time if there are none. A job may sleep at the beginning of the
-// window. If it runs at least once in each window, it counts as known since the end of its previous run.
+// knownSince returns when the usage data within a window begin, or the zero time if there are none. A weekly job may have its only run near
+// the end of the window, and would then look new each time. So if its previous run ended at most one window before, it counts as known
+// since that end.
 func (h *History) knownSince(window time.Duration) time.Time {
 	first := h.firstUsage(h.Now.Add(-window))
 	if slept := h.lastSleepBefore(first); first.Sub(slept) <= window {

@@ -15,6 +15,9 @@ import (
 // thousands of samples. Three days of a nightly job, or of a workload that is mostly scaled to zero, can be three samples.
 //
 // The end of the file is about a related case: a workload that was deleted and created again, whose history may be that of another program.
+//
+// A hold is a floor (a lower bound for the size) at the current size. A slot is ten minutes of usage. History.Changes lists the sizes that
+// the service has had, oldest first.
 
 const (
 	// minRun is the shortest run that counts. A job's schedule and the scrapes repeat with a fixed offset from each other, so the few
@@ -51,17 +54,17 @@ func (h *History) describeTooFewRuns(r size.Resource) string {
 		return "its runs are so short that each has at most three samples"
 	}
 	if !slices.ContainsFunc(h.Changes, func(c Change) bool { return c.Size.Replicas == 0 }) {
-		return ""
+		return "" // The service has always been running.
 	}
 	since := h.Now.Add(-h.evidenceWindow(r))
-	var all, counted time.Duration
-	count := 0
+	var allMeasured, counted time.Duration
+	measuredRuns := 0
 	for _, run := range h.runsSince(since) {
 		measured := h.measuredIn(run, r)
 		if measured == 0 {
 			continue
 		}
-		all, count = all+measured, count+1
+		allMeasured, measuredRuns = allMeasured+measured, measuredRuns+1
 		// The peak of a job may be at any point of its run. So a run counts only if it is complete and at least half of it was measured, or
 		// if a whole day of it was measured.
 		length := run.end.Sub(run.start)
@@ -69,11 +72,11 @@ func (h *History) describeTooFewRuns(r size.Resource) string {
 			counted += measured
 		}
 	}
-	if count == 0 || counted >= minRunning { // A service without any usage is left to missingData.
+	if measuredRuns == 0 || counted >= minRunning { // A service without any usage is left to missingData.
 		return ""
 	}
-	seen := fmt.Sprintf("%s in %s", phrase.Count(int(all.Round(time.Minute).Minutes()), "minute"), phrase.Count(count, "run"))
-	if all >= minRunning {
+	seen := fmt.Sprintf("%s in %s", phrase.Count(int(allMeasured.Round(time.Minute).Minutes()), "minute"), phrase.Count(measuredRuns, "run"))
+	if allMeasured >= minRunning {
 		return "it was seen running for " + seen + ", but too little of that is from whole runs"
 	}
 	return "it was seen running for only " + seen
@@ -95,13 +98,14 @@ type run struct {
 
 // runsSince returns the runs that have not ended before a time, oldest first.
 func (h *History) runsSince(since time.Time) (runs []run) {
-	start := -1
+	start := -1 // the index of the change that began the current run, or -1 between runs
 	for i := range h.Changes {
 		switch change := &h.Changes[i]; {
 		case change.Size.Replicas > 0 && start < 0:
 			start = i
 		case change.Size.Replicas == 0 && start >= 0:
 			if change.Time.After(since) {
+				// A run that begins with the first known change may really have begun earlier.
 				runs = append(runs, run{start: h.Changes[start].Time, end: change.Time, isWhole: start > 0})
 			}
 			start = -1
@@ -140,7 +144,8 @@ const (
 )
 
 // recreatedAt returns when the service's workload was last created again after a deletion, or the zero time. In the history, a deletion is
-// a change to the zero size. A workload that is only scaled to zero keeps its CPU and memory.
+// a change to the zero size. A workload that is only scaled to zero keeps its CPU and memory. A source may also report the time, in
+// Pods.Recreated, and the later of the two counts.
 func (h *History) recreatedAt() time.Time {
 	for i := len(h.Changes) - 1; i > 0 && h.Changes[i].Time.After(h.Pods.Recreated); i-- {
 		if h.Changes[i-1].Size == (size.Size{}) {

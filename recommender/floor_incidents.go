@@ -61,6 +61,7 @@ const (
 // IsCPU reports whether the kind is a shortage of CPU.
 func (k IncidentKind) IsCPU() bool { return k >= IncidentNearCPULimit && k <= IncidentSaturated }
 
+// signal returns the incident's time and memory as a Signal, for the functions that take one.
 func (t Incident) signal() Signal { return Signal{Time: t.Time, MemoryBytes: t.MemoryBytes} }
 
 // recentIncidents returns the incidents of a kind within the memory window.
@@ -77,8 +78,9 @@ func evictionFloor(f *facts) []Floor {
 	for _, eviction := range h.recentIncidents(IncidentEviction) {
 		need := h.usageAtEviction(eviction)
 		if limit := h.Limits.MemoryBytes; limit > 0 && need > limit {
-			// A request that reaches the limit would push the limit up. The request would then follow the new limit, and so on.
-			need = f.largestRequest(limit)
+			// The limit has been lowered or added since the eviction. A request that reaches the limit would push the limit up. The request
+			// would then follow the new limit, and so on.
+			need = f.largestRequest(limit) // the highest request that leaves the limit as it is
 		}
 		if need >= most {
 			worst, most = eviction, need
@@ -96,6 +98,7 @@ func evictionFloor(f *facts) []Floor {
 // usageAtEviction returns the memory usage that an eviction reports, but at most the limit and eight times the request of that time.
 // Otherwise one wrong sample could ask for a whole node, or raise the request to each new limit in turn.
 func (h *History) usageAtEviction(eviction Incident) int64 {
+	// A request or a limit of 0 is not set, and so bounds nothing.
 	sizeThen := h.changeAt(eviction.Time)
 	return min(eviction.MemoryBytes, cmp.Or(maxGrowth*sizeThen.Size.MemoryBytes, uncapped), cmp.Or(sizeThen.Limits.MemoryBytes, uncapped))
 }
@@ -148,6 +151,7 @@ func reportCrashes(d *draft) {
 	counts := map[string]int{}
 	for _, crash := range h.incidentsOf(IncidentCrash, h.Now.Add(-crashLoopWindow), h.Now) {
 		counts[crash.Replica]++
+		// The kubelet's backoff is far shorter than restartTime, so an older crash is not part of a loop that still goes on.
 		isOngoing := h.Now.Sub(crash.Time) < restartTime && crash.Time.After(h.lastCapacityChange())
 		if counts[crash.Replica] >= crashLoopKills && isOngoing {
 			cause := "without an OOM kill"

@@ -15,12 +15,16 @@ import (
 //
 // "Capacity" is the memory limit, or the request if there is no limit. h.limitProtects says that the limit stays above rare peaks, so that
 // the request has to cover only recent usage (floor_memory_burst.go).
+//
+// A slot is ten minutes of usage. Raises of memory have caps, so that a leak cannot grow for ever. The memory budget computes them from the
+// capacity that a person or an OOM kill last set: cap is eight times that, and capWithoutKill is a lower cap for weaker evidence.
 
 // memoryUsed keeps the memory request at the peak usage or above. It also keeps 5 % free above the peak, but raises nothing for that
 // margin.
 func memoryUsed(f *facts) []Floor {
 	h, window := f.history, f.history.requestWindow()
 	used, current := h.MemoryPeak(h.Now.Add(-window)), h.Current.MemoryBytes
+	// fullMemory is 0.95, so used/fullMemory is the request of which the peak leaves 5 % free.
 	floor := Floor{
 		Resource: size.Memory, Amount: max(used, min(current, int64(math.Ceil(float64(used)/fullMemory)))),
 		Cause: Reason{reason.MemoryUsed, fmt.Sprintf("it used %s in the last %s", GiB(used), h.DescribeWindow(window))},
@@ -28,8 +32,8 @@ func memoryUsed(f *facts) []Floor {
 
 		evidence: used,
 	}
-	// A peak above the request raises the request. That raise may take the capacity with it only if the limit is not managed separately,
-	// and the service is not known to fill whatever it gets.
+	// A peak above the request raises the request, which may push the limit up too. floor.cap is the highest capacity that this may lead
+	// to. The capacity stays as it is if the limit is managed separately, or if the service is known to fill whatever it gets.
 	switch {
 	case used <= current:
 	case h.limitProtects && !h.unlimited(size.Memory), h.fillsWhatItGets(fullMemory):
@@ -45,8 +49,9 @@ func memoryUsed(f *facts) []Floor {
 func capMemory(d *draft) {
 	need := d.Need.MemoryBytes
 	if need <= d.Current.MemoryBytes || d.ruleNeed.Advised {
-		return
+		return // It is no raise, or the amount comes from an outside recommender and not from the usage.
 	}
+	// Each check below may change most, the highest request to allow. why is the explanation, to which the amount is appended.
 	most, why := need, ""
 	if !d.isOutOfMemory() {
 		most, why = d.enoughMemory(need)
@@ -91,6 +96,7 @@ func (f *facts) usageCap() int64 {
 	switch h := f.history; {
 	case h.Limits.MemoryBytes == 0:
 		return uncapped
+	// The service soon filled its last raise, but has not run out of memory. That looks like a cache, so the lower cap applies.
 	case !f.ruleNeed.Advised && !f.isOutOfMemory() && h.filledLastRaise():
 		return max(f.memoryBudget().capWithoutKill(), h.Limits.MemoryBytes)
 	default:
@@ -124,6 +130,8 @@ func (h *History) MemoryPeak(since time.Time) int64 {
 	return h.memoryPeak(slotsFrom(h.OlderUsage, since.Unix()), h.Since(since))
 }
 
+// memoryPeak is MemoryPeak for the given lists of slots. Within it, peak is the highest plausible value, and highest and second are the two
+// highest values above the capacity of their time.
 func (h *History) memoryPeak(groups ...[]Slot) int64 {
 	var peak, highest, second int64
 	for _, slots := range groups {

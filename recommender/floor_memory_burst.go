@@ -16,6 +16,9 @@ import (
 //
 // The request then covers the peak of the request window, such as the last day. The limit covers the peak of the longer memory window,
 // which is 8 days by default.
+//
+// A floor is the least that the service should have for one cause. Traits are the settings of the policy's rule, and an agent is the
+// program that applies sizes in the cluster.
 
 // LimitProtects reports whether the memory request of the service may fall below rare peaks, because its limit stays above them. That
 // requires a rule with a Traits.RequestWindow. The answer is valid only while Decide runs.
@@ -70,7 +73,7 @@ func (f *facts) whyLimitCannotProtect() string {
 	case !h.Limits.Known:
 		return "no source has reported its limits"
 	case h.unlimited(size.Memory):
-		return ""
+		return "" // Without a limit, nothing stops a peak.
 	case f.policy.Limits == LimitsRatio:
 		return "its policy has limits: ratio, so the limit would fall with the request"
 	case h.mayBeGuaranteed():
@@ -101,17 +104,21 @@ func (d *draft) noteManifestMemory() {
 		return
 	}
 	request := min(d.policyForLimits.roundUp(size.Memory, d.ruleNeed.WindowMemoryBytes), d.policy.bounds().high.MemoryBytes)
-	if owners := h.ownersMemoryRequest(); h.memoryPeakInWindow <= times(fullMemory, owners) {
-		request = min(request, owners)
+	if ownersRequest := h.ownersMemoryRequest(); h.memoryPeakInWindow <= times(fullMemory, ownersRequest) {
+		request = min(request, ownersRequest)
 	}
 	d.ManifestMemoryBytes = max(d.Recommended.MemoryBytes, min(request, cmp.Or(d.RecommendedLimits.MemoryBytes, request)))
 }
 
 // limitAbovePeak raises a limit that protects a service once the peak of the memory window comes close to it. A cache fills any limit, so a
-// service that fills whatever it gets is not raised, just as the request of any other service would not be.
+// service that fills whatever it gets is not raised.
+//
+// The raise normally stops at capWithoutKill, the cap for a service that has not been OOM-killed. A service that really grows gets the
+// higher general cap.
 func limitAbovePeak(f *facts) []Floor {
 	h := f.history
 	limit, peak := h.Limits.MemoryBytes, min(h.memoryPeakInWindow, h.Limits.MemoryBytes)
+	// The limit counts as full once the peak has used up half of the headroom that a new limit gets.
 	fullShare := 1 / (1 + h.traits.LimitHeadroom/2)
 	if !h.limitProtects || limit == 0 || peak <= times(fullShare, limit) {
 		return nil
@@ -123,6 +130,7 @@ func limitAbovePeak(f *facts) []Floor {
 		End: h.leavesWindow(h.traits.MemoryWindow, func(slot *Slot) bool { return slot.MemoryBytes >= peak }),
 	}
 	switch sinceRaise, fills := h.Now.Sub(h.lastCapacityChange()), h.fillsWhatItGets(fullShare); {
+	// Three days after the last change, the service has not behaved like a cache, and it comes near its peak every day: it really grows.
 	case sinceRaise >= fillTime && !fills && h.cameNearPeakDaily(peak):
 		floor.cap = f.memoryBudget().cap()
 	case f.isOutOfMemory() || f.isNearLimit(): // A signal raises the limit anyway, so this floor joins in and spares a second change.
@@ -153,7 +161,7 @@ func (h *History) limitFellWithRequest() bool {
 	for i := len(h.Changes) - 1; i > 0 && h.Now.Sub(h.Changes[i].Time) < Window; i-- {
 		from, to := h.Changes[i-1], h.Changes[i]
 		scaledLimit := from.Limits.Scaled(from.Size, to.Size).MemoryBytes
-		mayBeByAgent := to.Origin == ""
+		mayBeByAgent := to.Origin == "" // Origin is set only for a size that came from a person or from the pod template.
 		hasFallen := to.Limits.MemoryBytes < from.Limits.MemoryBytes
 		keptRatio := scaledLimit > to.Size.MemoryBytes && nearly(to.Limits.MemoryBytes, scaledLimit)
 		if mayBeByAgent && hasFallen && keptRatio {

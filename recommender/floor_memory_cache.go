@@ -19,13 +19,16 @@ import (
 const (
 	cacheHeadroom = 0.15 // the share that is kept above the peak of memory plus cache
 
-	probeStep     = 0.15 // the share of the memory that a probe takes away; rounding up makes it less
-	maxProbeStep  = 0.25 // the largest share that it may take, where the policy's sizes are too coarse for probeStep
+	probeStep    = 0.15 // the share of the memory that a probe takes away; rounding up makes it less
+	maxProbeStep = 0.25 // the largest share that it may take, where the policy's sizes are too coarse for probeStep
+
+	// probeInterval is a day, which is as long as each scale-down is watched for harm.
 	probeInterval = probationTime
 )
 
 // keepsCache reports whether the page cache counts as needed memory. Unless the policy says otherwise, it does for pods that have data, and
-// for a service outside Kubernetes whose source reports a cache. It always does if the reported cache may include shared memory.
+// for a service outside Kubernetes whose source reports a cache. It always does if the reported cache may include shared memory, which the
+// kernel cannot drop. Pods "have data" if they belong to a StatefulSet or an operator, or have a persistent volume.
 func (f *facts) keepsCache() bool {
 	h := f.history
 	switch mode := f.policy.PageCache; {
@@ -40,8 +43,8 @@ func (f *facts) keepsCache() bool {
 	}
 }
 
-// knowsCache reports whether the page cache was measured in any slot of usage. The answer is cached, because finding that it was not takes
-// a pass over all slots.
+// knowsCache reports whether the page cache was measured in any slot (ten minutes) of usage. The answer is cached, because finding that it
+// was not takes a pass over all slots.
 func (f *facts) knowsCache() bool {
 	if f.cachedKnowsCache == nil {
 		f.cachedKnowsCache = new(slices.ContainsFunc(f.history.Usage, func(slot Slot) bool { return slot.CacheKnown }))
@@ -81,6 +84,7 @@ func (f *facts) wholeCacheFloor() (floor Floor, cache int64) {
 		return Floor{}, 0
 	}
 	h, window := f.history, min(f.history.traits.MemoryWindow, Window)
+	// memoryPeakInWindow leaves out a single implausible sample, so the min keeps such a sample out of the total too.
 	total := func(slot *Slot) int64 { return min(slot.MemoryBytes, h.memoryPeakInWindow) + slot.CacheBytes }
 	peak, slots := &Slot{}, h.Since(h.Now.Add(-window))
 	for i := range slots {
@@ -94,6 +98,8 @@ func (f *facts) wholeCacheFloor() (floor Floor, cache int64) {
 	}
 	message := fmt.Sprintf("kept: %s of page cache is in use", GiB(cache))
 	at := time.Unix(peak.Start, 0)
+	// A cache cannot exceed the limit, so the message points out such a value. The limit of a little later counts too, because a replica
+	// may have got a raise before the raise was recorded.
 	if limit := h.changeAt(at).Limits.MemoryBytes; limit > 0 && cache > max(limit, h.changeAt(at.Add(SlotLength+rolloutTime)).Limits.MemoryBytes) {
 		message = fmt.Sprintf("kept: a page cache of %s was reported on %s, which is more than its limit of %s", GiB(cache), Date(at), Amount(size.Memory, limit))
 		cache = limit
@@ -109,6 +115,7 @@ func (f *facts) probeSize() (memory int64, whyNot string) {
 	h, current := f.history, f.history.Current.MemoryBytes
 	memory = f.policy.roundUp(size.Memory, times(1-probeStep, current))
 	if memory >= current {
+		// Rounding up has undone the step, so take the policy's next smaller size.
 		memory, _ = f.policy.neighbours(size.Memory, current)
 	}
 	switch {

@@ -17,7 +17,9 @@ import (
 //   - A raise of CPU restarts the service, and the start looks like more load (tooManyRaises).
 //   - A platform undoes a change, and Tidemark asks for it again (revertBackoff).
 //
-// "Capacity" is the memory limit, or the request if there is no limit.
+// "Capacity" is the memory limit, or the request if there is no limit. A slot is ten minutes of usage. A floor is the least that the
+// service should have for one cause, and a hold is a floor at the present size. An override is a size that a person has asked for: a pin or
+// a minimum.
 
 const (
 	fullMemory    = 0.95               // memory counts as full when usage is above this share of it
@@ -38,12 +40,13 @@ const (
 func (f *facts) enoughMemory(need int64) (enough int64, why string) {
 	h := f.history
 	current, capacity := h.Current.MemoryBytes, h.capacity(size.Memory)
-	belowLimit := min(need, f.largestRequest(capacity))
+	belowLimit := min(need, f.largestRequest(capacity)) // as much of need as leaves the limit where it is
 	switch {
 	case h.limitProtects && h.unlimited(size.Memory):
-	// The request follows the usage below a separate limit. It does not change how much the service can fill, and limitAbovePeak decides
-	// about the limit.
+		// The request only tracks the recent usage, and there is no limit that a raise could lift.
 	case h.limitProtects:
+		// The request tracks the recent usage below a separate limit. The request does not change how much the service can fill, and
+		// limitAbovePeak decides about the limit.
 		return belowLimit, "the most below its limit is"
 	case float64(h.memoryPeakInWindow) <= fullMemory*float64(current):
 		return current, fmt.Sprintf("usage raises memory only when the peak passes %.0f %% of the request, and it is at %.0f %%, which leaves",
@@ -69,22 +72,23 @@ func (h *History) fillsWhatItGets(share float64) bool {
 		if raise.to < raise.from {
 			continue
 		}
-		after := h.Since(raise.time)
-		before := float64(h.memoryPeak(h.Usage[:len(h.Usage)-len(after)])) // 0 if the raise is older than the usage data
-		early := after[:min(len(after), int(fillTime/SlotLength))]
-		filled := float64(h.memoryPeak(early))
-		// A short spike that happens to follow a raise does not show a cache, so only usage that stayed high for an hour counts. There are
-		// two exceptions: a spike that follows the second raise in a row may be a cache, and in the first two hours nobody can tell.
+		slotsAfter := h.Since(raise.time)
+		peakBefore := float64(h.memoryPeak(h.Usage[:len(h.Usage)-len(slotsAfter)])) // 0 if the raise is older than the usage data
+		firstDays := slotsAfter[:min(len(slotsAfter), int(fillTime/SlotLength))]
+		filled := float64(h.memoryPeak(firstDays))
+		// A short spike that happens to follow a raise does not show a cache, so only usage that stayed high for an hour counts. Dividing
+		// by cacheTrough allows for the dips of a full cache. The plain peak counts in two cases: after the second raise in a row, when the
+		// spike is hardly a coincidence, and in the first two hours, when it is too early to tell.
 		isRepeat := i > 0 && resizes[i-1].to > resizes[i-1].from && raise.time.Sub(resizes[i-1].time) < fillTime
 		if !isRepeat && h.Now.Sub(raise.time) > 2*fullCacheTime {
-			filled = min(filled, float64(sustainedPeak(early))/cacheTrough)
+			filled = min(filled, float64(sustainedPeak(firstDays))/cacheTrough)
 		}
 		growth := float64(raise.to-raise.from) / float64(raise.from)
-		if filled > share*float64(raise.to) && filled-before >= growth/2*before {
+		if filled > share*float64(raise.to) && filled-peakBefore >= growth/2*peakBefore {
 			return true
 		}
 		// With less than three days of usage since this raise, it is too early to tell, and the raise before it decides.
-		if len(after) >= int(fillTime/SlotLength) {
+		if len(slotsAfter) >= int(fillTime/SlotLength) {
 			return false
 		}
 	}
@@ -139,7 +143,7 @@ func memoryFollows(f *facts) (floors []Floor) {
 // memoryBeforeUsageFell returns the memory request that the service had a week ago, if it has had less for at least three days, and its
 // peak usage has fallen by about the same share as the request. Otherwise it returns 0.
 func (h *History) memoryBeforeUsageFell() int64 {
-	weekAgo, last := h.Now.Add(-h.scaleToMemoryWindow(week)), h.lastResize(size.Memory)
+	weekAgo, lastResize := h.Now.Add(-h.scaleToMemoryWindow(week)), h.lastResize(size.Memory)
 	var earlier int64
 	for _, change := range h.Changes {
 		if !change.Time.After(weekAgo) {
@@ -151,15 +155,16 @@ func (h *History) memoryBeforeUsageFell() int64 {
 	isOverride := func(c resize) bool {
 		return (c.to == earlier || c.time.After(weekAgo)) && h.isOverrideAt(size.Memory, c.time)
 	}
-	if h.Current.MemoryBytes >= earlier || slices.ContainsFunc(h.resizes(size.Memory), isOverride) || last.After(h.Now.Add(-h.scaleToMemoryWindow(fillTime))) {
+	if h.Current.MemoryBytes >= earlier || slices.ContainsFunc(h.resizes(size.Memory), isOverride) || lastResize.After(h.Now.Add(-h.scaleToMemoryWindow(fillTime))) {
 		return 0
 	}
 	slots := h.Since(h.Now.Add(-h.scaleToMemoryWindow(Window)))
-	before := h.memoryPeak(slots[:len(slots)-len(h.Since(weekAgo))])
-	after := h.memoryPeak(h.Since(last.Add(time.Hour))) // After an hour, all replicas have the new size.
+	peakBefore := h.memoryPeak(slots[:len(slots)-len(h.Since(weekAgo))])
+	peakAfter := h.memoryPeak(h.Since(lastResize.Add(time.Hour))) // After an hour, all replicas have the new size.
+	// Compare the share by which the request fell with the share by which the peak fell. They have to agree within a fifth.
 	taken := 1 - float64(h.Current.MemoryBytes)/float64(earlier)
-	fallen := 1 - float64(after)/float64(before)
-	if before == 0 || after == 0 || math.Abs(fallen-taken) > taken/5 {
+	fallen := 1 - float64(peakAfter)/float64(peakBefore)
+	if peakBefore == 0 || peakAfter == 0 || math.Abs(fallen-taken) > taken/5 {
 		return 0
 	}
 	return earlier
@@ -173,7 +178,8 @@ func (h *History) scaleToMemoryWindow(length time.Duration) time.Duration {
 }
 
 // lastMemoryRestore returns when a raise last gave the service back at least half of the memory that it had lost in the 8 days before, or
-// the zero time. It ignores scale-downs that did harm: floor_probation.go reverts those, with its own reason and its own wait.
+// the zero time. Such a raise is taken for a revert by memoryFollows. The function ignores scale-downs that did harm, such as an OOM kill:
+// floor_probation.go reverts those, with its own reason and its own wait.
 func (f *facts) lastMemoryRestore() time.Time {
 	most := f.policy.bounds().high.MemoryBytes
 	resizes := capacityChanges(f.history.chosenChanges())
@@ -186,6 +192,7 @@ func (f *facts) lastMemoryRestore() time.Time {
 			if slices.ContainsFunc(failed, func(x failedScaleDown) bool { return !x.time.Before(earlier.time) && x.time.Before(raise.time) }) {
 				continue
 			}
+			// Memory above the policy's maximum cannot come back, so it does not count as lost.
 			lost, gained := min(earlier.from, most)-raise.from, raise.to-raise.from
 			if lost > 0 && gained >= lost/2 && raise.time.Sub(earlier.time) < f.history.scaleToMemoryWindow(Window) {
 				return raise.time
@@ -206,6 +213,7 @@ func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	raises := slices.DeleteFunc(d.history.resizesWithoutOverrides(size.CPU), func(change resize) bool {
 		return change.to < change.from || d.history.Now.Sub(change.time) >= 24*time.Hour
 	})
+	// Go back through the raises, newest first, until there are too many.
 	least := d.Current.CPUMillis
 	for i, raise := range slices.Backward(raises) {
 		least = min(least, raise.from)
@@ -233,6 +241,7 @@ func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 	current, resizes := d.Current.Get(r), d.history.resizes(r)
 	for i := 1; i < len(resizes); i++ {
 		attempt, revert := resizes[i-1], resizes[i]
+		// The attempt went in the direction that is recommended now, and the next resize went back to the current amount.
 		isUndone := revert.to == current && (attempt.to > current) == d.raises(r)
 		if d.followsOverride(r) && !d.hadOverrideAt(r, revert.time) { // That was the end of an earlier pin or minimum, and not a revert.
 			continue
@@ -245,7 +254,8 @@ func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 		return Reason{}, time.Time{}
 	}
 	last, until := reverts[len(reverts)-1], time.Time{}
-	// Reverts count for a day, so the backoff for a number of reverts ends early when the first of them is a day old.
+	// Reverts count for a day, so the backoff for a number of reverts ends early when the first of them is a day old. The backoff is
+	// 2^count minutes from the last revert, up to 1024. The count that gives the latest end decides.
 	for count := revertsBeforeBackoff; count <= len(reverts); count++ {
 		ends := []time.Time{last.Add(time.Minute << min(count, 10)), reverts[len(reverts)-count].Add(24 * time.Hour)}
 		until = later(until, slices.MinFunc(ends, time.Time.Compare))

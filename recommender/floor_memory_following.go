@@ -11,6 +11,8 @@ import (
 //
 // That has a risk. A lower request frees capacity on the node, which other pods take or a node autoscaler removes. When the usage returns,
 // the request can rise again only if the replica moves to another node.
+//
+// The policy's rule says whether it wants that, in its traits. An agent is the program that applies sizes in the cluster.
 
 // NeedsCalmCPU reports whether the CPU request must stay steady and not follow the load, whatever the rule is. The answer is valid only
 // while Decide runs.
@@ -26,13 +28,13 @@ func (f *facts) followsUnderAverageValue() bool {
 	h, a := f.history, &f.history.Autoscaler
 	switch {
 	case !h.traits.MayFollowLoad, f.policy.ForSidecar, !a.Scales(), a.CPU == AutoscalerTargets{}:
-		return false
+		return false // The rule does not allow it, or this is not the main container under an HPA with a CPU target.
 	case !h.HasInPlaceAgent, h.Pods.SlowCPUResize, cmp.Or(f.policy.Modes.CPU, ModeEnforce) != ModeEnforce:
 		return false // The size might not be corrected for weeks, or each change would restart a container.
 	case h.Pods.Stateful, !f.mayMove():
 		return false // The service may not get back the node capacity that it frees.
 	default:
-		return h.Limits.Known && !f.cpuLimitMayFall()
+		return h.Limits.Known && !f.cpuLimitMayFall() // A limit that fell with the request would throttle the service.
 	}
 }
 
@@ -47,12 +49,13 @@ func (f *facts) mayMove() bool {
 		return false
 	case h.Current.Replicas > 1:
 		return f.policy.Disruption != DisruptionNone
-	default:
+	default: // Evicting the only replica interrupts the service, which the policy has to allow explicitly.
 		return f.policy.Disruption == DisruptionRestart
 	}
 }
 
-// FollowedUsage is the recent usage of the busiest replica, for those resources whose request follows the usage. It is 0 for the others.
+// FollowedUsage is the recent usage of the busiest replica, for those resources whose request follows the usage. It is 0 for the others. It
+// tells agents whether a replica uses more than such a request.
 type FollowedUsage struct {
 	Sustained size.Size // the lower of the amounts in the last two slots, of ten minutes each
 	Latest    size.Size // the amount in the last slot, which may not be over yet

@@ -15,7 +15,8 @@ import (
 //
 // Three kinds of signal count: an OOM kill, a refusal (the program itself has rejected requests for lack of memory), and a near-limit
 // signal (usage is about to reach the limit). "Capacity" is the memory limit, or the request if no limit is known. The budget
-// (past_budget.go) adds up the past signals, and caps the raises so that a leak does not grow without end.
+// (past_budget.go) adds up the past signals, and caps the raises so that a leak does not grow without end. Raises that follow each other
+// form a series, which may reach eight times the capacity from before its first raise (seriesCap).
 
 const (
 	// SignalLifetime is how long kills, refusals, thrashing and failed scale-downs count. A History should reach back that far.
@@ -59,12 +60,15 @@ func oomFloors(f *facts) []Floor {
 	cause := Reason{code, fmt.Sprintf("%s %s at %s on %s", who, what, at, Date(worst.Time))}
 	floor := floorAboveLimit(size.Memory, worst.MemoryBytes, cause, worst.Time.Add(SignalLifetime))
 	floor.release = release
-	floor.Urgent, floor.cap, floor.isOld = true, uncapped, h.Now.Sub(h.Signals[len(h.Signals)-1].Time) >= rescueLifetime
+	floor.Urgent, floor.cap = true, uncapped
+	floor.isOld = h.Now.Sub(h.Signals[len(h.Signals)-1].Time) >= rescueLifetime // The service does not seem to suffer any more.
 	// Without known limits, the size at which a replica was killed is only a guess. Doubling it would multiply the error.
 	if !h.Limits.Known {
 		return []Floor{floor}
 	}
 
+	// killFloor is the least capacity that all kills so far demand. crashLoopFloor is twice the capacity at a kill that came soon after a
+	// raise, and lasts for 8 days from the latest kill.
 	budget := f.memoryBudget()
 	floor.Amount, floor.isAlwaysReported = budget.killFloor, h.Now.Sub(worst.Time) < rescueLifetime
 	if f.asksForMore(&floor) && budget.crashLoopFloor > floor.Amount {
@@ -76,6 +80,7 @@ func oomFloors(f *facts) []Floor {
 	if floor.Amount <= budget.seriesCap() {
 		floor.cap = budget.seriesCap()
 	}
+	// The floor may be below the current request. For a day after the kill, a second floor then prevents a scale-down.
 	mayFall := f.policy.roundUp(size.Memory, f.resolve(floor).request) < h.Current.MemoryBytes
 	if floor.isAlwaysReported && mayFall {
 		return []Floor{floor, f.keepAfterRescue(cause, worst.Time.Add(rescueLifetime))}
@@ -105,7 +110,7 @@ func (h *History) killedMemory() (highest int64) {
 }
 
 // keepAfterRescue returns a floor at the current memory request, for a service that has just been short of memory. Its usage does not show
-// yet how much would be enough.
+// yet how much would be enough. Memory that only a person's pin has added is not kept.
 func (f *facts) keepAfterRescue(cause Reason, end time.Time) Floor {
 	return Floor{Resource: size.Memory, Amount: f.memoryWithoutPin(), Cause: cause, End: end, isAlwaysReported: true}
 }
@@ -120,6 +125,7 @@ func nearLimitFloor(f *facts) []Floor {
 	}
 	message := fmt.Sprintf("its memory usage was rising towards the limit of %s on %s", Amount(size.Memory, signal.MemoryBytes), Date(signal.Time))
 	cause, end := Reason{reason.NearMemoryLimit, message}, signal.Time.Add(nearLimitLifetime)
+	// The signal was at a lower limit, so the raise for it has been made already.
 	if !nearly(signal.MemoryBytes, capacity) {
 		return []Floor{f.keepAfterRescue(cause, end)}
 	}
@@ -205,11 +211,13 @@ func reportChangeNotApplied(d *draft) {
 
 // lastSignalBelowSize returns the latest kill or refusal of a replica that seems to still have less memory than the service's size.
 func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
+	// grace is how long a raise may take to reach a replica, and lifetime is how long a signal counts. Both are longer if the limits are
+	// unknown.
 	grace, lifetime := time.Hour, 24*time.Hour
 	if h.Limits.Known {
 		grace, lifetime = resizeTime, restartTime
 	}
-	last, capacity := h.lastCapacityChange(), h.capacity(size.Memory)
+	lastChange, capacity := h.lastCapacityChange(), h.capacity(size.Memory)
 	for _, signal := range slices.Backward(h.Signals) {
 		if h.Now.Sub(signal.Time) > lifetime {
 			break
@@ -220,8 +228,8 @@ func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
 		case h.Pods.Undersized != "": // The source reports such a pod, so there is no need to infer one from times.
 			return signal, true
 		case !signal.Time.After(h.Pods.UndersizedUntil): // The pod has been raised or removed since.
-		case signal.Time.Before(last.Add(grace)): // The last raise may have been on its way to the replica.
-		case signal.MemoryBytes < leastLimit && signal.Time.Before(last.Add(rolloutTime)): // The replica's limit is only a guess.
+		case signal.Time.Before(lastChange.Add(grace)): // The last raise may have been on its way to the replica.
+		case signal.MemoryBytes < leastLimit && signal.Time.Before(lastChange.Add(rolloutTime)): // The replica's limit is only a guess.
 		default:
 			return signal, true
 		}
@@ -297,6 +305,8 @@ const (
 // service has had that size, or could plausibly have had it. Otherwise MemoryAt returns the smallest size of the 15 minutes before the
 // signal, because replicas do not all get a new size at once. A signal never counts at a limit that the service only got later.
 func (h *History) MemoryAt(signal Signal) int64 {
+	// The loop returns if the amount matches a size that the service has had. Otherwise it finds the smallest capacity in the 15 minutes
+	// before the signal, and the recorded limit at the time of the signal.
 	smallest, limitAtSignal := int64(math.MaxInt64), int64(0)
 	for i, change := range h.Changes {
 		capacity := change.capacity(size.Memory)
@@ -318,6 +328,7 @@ func (h *History) MemoryAt(signal Signal) int64 {
 	if smallest == math.MaxInt64 { // The service's size at the time of the signal is unknown.
 		smallest = h.capacity(size.Memory)
 	}
+	// The amount matches no recorded size. Without known limits, it is believed if it is above the smallest size, but at most twice that.
 	isPlausible := smallest == 0 || (signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest)
 	// A size is recorded only when all replicas have it, so one replica may be several raises ahead of the recorded size.
 	if h.Limits.Known {
@@ -342,7 +353,8 @@ func (h *History) MemoryAt(signal Signal) int64 {
 }
 
 // mayHaveHad reports whether a replica can have had as much memory as a signal says: by the time of the signal, the service had that much,
-// or a target told agents to give it that much. If the limits of past targets are unknown, any amount is possible.
+// or a target (the size that Tidemark publishes to be applied) had that limit. If the limits of past targets are unknown, any amount is
+// possible.
 func (h *History) mayHaveHad(signal Signal) bool {
 	covers := func(since time.Time, bytes int64) bool {
 		return since.Before(signal.Time.Add(resizeTime)) && (signal.MemoryBytes <= bytes || nearly(signal.MemoryBytes, bytes))

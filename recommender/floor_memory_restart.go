@@ -14,6 +14,9 @@ import (
 //
 // Such a scale-down needs a restart, or has to wait for the new pods of the owner's next release. If neither is allowed, this file holds it
 // back. The "engine" is the program in the container, and its "setting" is the configured size of its heap or cache.
+//
+// The agent is the program that applies sizes in the cluster. A floor is the least that the service should have, so a floor at the current
+// memory holds a scale-down.
 
 // settingNeedsRestart reports whether a scale-down may lower the limit, while a running engine would keep the setting that it computed from
 // the old limit.
@@ -65,9 +68,11 @@ func (f *facts) missingRestartPermission() string {
 		needed = DisruptionRestart
 	}
 	allowed := f.policy.Disruption
+	// A rule that resizes many times a day never restarts a replica for an ordinary change, whatever the policy allows.
 	if f.changesInPlace() {
 		allowed = DisruptionNone
 	}
+	// A person has pinned memory to a size. If only the service's team has forbidden restarts, the pin overrules that.
 	if f.exactPin(size.Memory) != nil && f.overrulesTeam(size.Memory) {
 		allowed = f.policy.disruptionForPin(allowed)
 	}

@@ -17,6 +17,8 @@ import (
 // A JVM with -Xmx4g may use only 1 GiB today. If it were scaled down by that usage, it would be OOM-killed as soon as its heap grows. In
 // the other direction, an engine that has filled its setting may refuse requests as out of memory (a "refusal"). More memory for the
 // container then helps only if the setting follows the limit.
+//
+// A setting "follows the limit" if it is a share of it, as with -XX:MaxRAMPercentage. Capacity is the memory limit, or else the request.
 
 const (
 	// SettingLifetime is how long a setting counts after its last report. Only time in which usage keeps arriving is counted.
@@ -34,7 +36,7 @@ type Setting struct {
 	LastSeen time.Time
 
 	Engine, Name string // the names of the engine and of the setting, for messages
-	Bytes        int64  // 0 means no maximum if FromEngine is set or Mode is fixed, and otherwise unknown
+	Bytes        int64  // the value; 0 means unknown, or "no maximum" if FromEngine is set or Mode is fixed
 	FloorBytes   int64  // Bytes plus the overhead that the engine needs beside the setting
 	LimitBytes   int64  // the replica's memory limit at the time; 0 if it had none or that is unknown
 	Mode         SettingMode
@@ -96,6 +98,7 @@ func (h *History) EffectiveSettings() []Setting {
 				s.FloorBytes = spec.FloorBytes
 			}
 		}
+		// The owner has said that the setting follows the limit.
 		if h.Pods.SettingFollows {
 			s.Mode = SettingFollows
 		}
@@ -128,6 +131,7 @@ func (f *facts) readSettings() {
 	if f.setting.Mode == "" && h.settingHasFollowedLimit(settings) {
 		f.setting.Mode = SettingFollows
 	}
+	// An engine that reads its setting only at its start is taken to exit when it is full, so its refusals mean restarts.
 	h.exitsWhenFull = f.setting.ReadAtStart
 	drop(&h.Signals, func(signal Signal) bool {
 		isUseless := !signal.Kill && !moreMemoryMayHelp(settings, signal.Time, h.MemoryAt(signal))
@@ -145,8 +149,11 @@ func (f *facts) readSettings() {
 // follow the limit.
 func moreMemoryMayHelp(settings []Setting, refused time.Time, limit int64) bool {
 	setting := settingAt(settings, refused)
-	if setting.Bytes == 0 || setting.Mode != "" {
-		return setting.Bytes == 0 || setting.Mode == SettingFollows
+	if setting.Bytes == 0 {
+		return true
+	}
+	if setting.Mode != "" {
+		return setting.Mode == SettingFollows
 	}
 	for i, s := range settings {
 		// The limit and the setting are scraped separately, so a setting that follows may briefly show its new value with the old limit.
@@ -162,9 +169,9 @@ func moreMemoryMayHelp(settings []Setting, refused time.Time, limit int64) bool 
 // settingHasFollowedLimit reports whether the setting has kept its share of the limit when the limit was raised after a refusal. Other
 // changes of the limit prove nothing, because a person may have changed the limit and the setting together.
 func (h *History) settingHasFollowedLimit(settings []Setting) bool {
-	now := settings[len(settings)-1]
+	latest := settings[len(settings)-1]
 	return slices.ContainsFunc(settings, func(then Setting) bool {
-		return now.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.MemoryBytes, then.LimitBytes) })
+		return latest.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.MemoryBytes, then.LimitBytes) })
 	})
 }
 
@@ -219,6 +226,7 @@ func fixedSetting(f *facts) []Floor {
 	}
 	need, capacity := max(s.Bytes, s.FloorBytes), h.capacity(size.Memory)
 	message := fmt.Sprintf("%s, and %s may need %s to keep that setting with its overhead", s.describe(), s.Engine, Amount(size.Memory, need))
+	// Where the memory beside the setting was measured, and is more than the estimated overhead, the measurement counts.
 	kept, beside := need, h.peakBesideSetting()
 	if whenFull := s.Bytes + beside; beside > 0 && whenFull > need {
 		kept, message = whenFull, fmt.Sprintf("%s, and %s has used %s beside that", s.describe(), s.Engine, GiB(beside))
@@ -226,8 +234,8 @@ func fixedSetting(f *facts) []Floor {
 	floors := []Floor{{Resource: size.Memory, Amount: min(kept, h.Current.MemoryBytes), Cause: Reason{reason.EngineSetting, message}}}
 	floors[0].brief, floors[0].evidence = "its setting "+s.describe(), s.Bytes
 	switch {
-	case s.Bytes <= capacity || h.unlimited(size.Memory):
-	case need > maxGrowth*capacity:
+	case s.Bytes <= capacity || h.unlimited(size.Memory): // The setting fits.
+	case need > maxGrowth*capacity: // It is more than eight times the limit.
 		floors[0].Cause.Message += ", which is too far above its size to be believed"
 	default:
 		floors[0].Amount, floors[0].Limit = need, true
@@ -249,11 +257,12 @@ func followingSetting(f *facts) []Floor {
 	share, peak := min(1, float64(s.Bytes)/float64(s.LimitBytes)), h.memoryPeakInWindow
 	limit := float64(peak) / share
 	message := fmt.Sprintf("`%s` is %.0f %% of the limit, and has to cover the %s that it used", s.Name, 100*share, GiB(peak))
+	// rest is the share of the limit that is left beside the setting, if 5 % are to stay free.
 	if beside, rest := h.peakBesideSetting(), fullMemory-share; rest > 0 && float64(beside)/rest > limit {
 		limit = float64(beside) / rest
 		message = fmt.Sprintf("`%s` is %.0f %% of the limit, and the rest has to cover the %s that it used beside that", s.Name, 100*share, GiB(beside))
 	}
-	limit = min(limit, float64(h.capacity(size.Memory)))
+	limit = min(limit, float64(h.capacity(size.Memory))) // The floor only prevents a scale-down.
 	return []Floor{{Resource: size.Memory, Amount: int64(limit), Limit: true, Cause: Reason{reason.EngineSetting, message}}}
 }
 
@@ -266,6 +275,7 @@ func settingTooSmall(f *facts) (floors []Floor) {
 	}
 	last := f.uselessRefusals[len(f.uselessRefusals)-1].Time
 	message := "it ran out of memory on " + Date(last)
+	// While the refusal is recent and the setting has not changed since, advise a setting that is 20 % larger (clearance).
 	if then := settingAt(f.settings, last); h.Now.Sub(last) < refusalLifetime && then.Bytes == s.Bytes {
 		advice := fmt.Sprintf("%s: %s, so more memory would not help; raise it to %s or more", message, s.describe(), Amount(size.Memory, times(clearance, s.Bytes)))
 		if need := times(clearance, s.FloorBytes); need > h.capacity(size.Memory) {

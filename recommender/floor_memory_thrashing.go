@@ -33,14 +33,15 @@ const (
 func thrashingFloor(f *facts) []Floor {
 	h := f.history
 	capacity := h.capacity(size.Memory)
-	current := h.thrashingAt(capacity, h.Now.Add(-thrashingLifetime), h.Now)
-	if len(current) == 0 || h.unlimited(size.Memory) {
+	recent := h.thrashingAt(capacity, h.Now.Add(-thrashingLifetime), h.Now)
+	if len(recent) == 0 || h.unlimited(size.Memory) {
 		return nil
 	}
-	last := current[len(current)-1].Time
+	last := recent[len(recent)-1].Time
 	message, end := fmt.Sprintf("it was thrashing at its limit of %s on %s", Amount(size.Memory, capacity), Date(last)), last.Add(thrashingLifetime)
 	budget := f.memoryBudget()
 	most, whyNoMore := budget.cap(), "its raises have reached eight times its size"
+	// If the current capacity comes from a raise for thrashing that is not known to have helped, the lower cap (twice the size) applies.
 	if raises := h.thrashingRaises(); len(raises) > 0 && raises[len(raises)-1].to == capacity && most > capacity {
 		if useless := raises[len(raises)-1].whyUseless(); useless != "" {
 			most, whyNoMore = budget.capWithoutKill(), useless
@@ -108,13 +109,14 @@ type thrashingRaise struct {
 	isLoweredFurther bool      // a later scale-down went to less than 20 % above the capacity before this raise
 }
 
-// thrashingRaises returns the raises for thrashing, oldest first.
+// thrashingRaises returns the raises for thrashing, oldest first. A raise is one for thrashing if the service thrashed at the old capacity
+// within an hour of it.
 func (h *History) thrashingRaises() (raises []thrashingRaise) {
 	type level struct {
 		capacity int64
 		reads    float64
 	}
-	var series []level
+	var series []level // the capacities of the current series of raises, from its base on, each with the reads there
 	resizes := capacityChanges(h.chosenChanges())
 	for i, r := range resizes {
 		begin, end := r.time.Add(-time.Hour), r.time.Add(time.Hour)
@@ -124,6 +126,7 @@ func (h *History) thrashingRaises() (raises []thrashingRaise) {
 			continue
 		}
 		series = append(series, level{r.from, meanReads(before)})
+		// Move the base forward to the last capacity that is at most half of the new one.
 		for len(series) > 1 && 2*series[1].capacity <= r.to {
 			series = series[1:]
 		}
@@ -134,7 +137,7 @@ func (h *History) thrashingRaises() (raises []thrashingRaise) {
 		if i+1 < len(resizes) {
 			raises[len(raises)-1].until = resizes[i+1].time
 		}
-		if len(after) == 0 {
+		if len(after) == 0 { // The raise has ended the thrashing, and so the series.
 			series = nil
 		}
 	}
@@ -183,11 +186,13 @@ func (h *History) provenThrashing(within time.Duration) []Incident {
 		isLast := i+1 == len(raises) || raises[i+1].from != r.to
 		all = slices.DeleteFunc(all, func(t Incident) bool {
 			capacity := h.MemoryAt(t.signal())
+			// More memory did not help, so the thrashing at the sizes of this series proves nothing.
 			if isLast && r.didNotHelp() {
 				isAtSizeOfSeries := capacity >= r.base && capacity <= r.to
 				isAroundRaise := t.Time.After(r.time.Add(-day)) && (r.until.IsZero() || t.Time.Before(r.until))
 				return isAtSizeOfSeries && isAroundRaise
 			}
+			// The thrashing stopped, but the added memory was never used, so the raise is not what stopped it.
 			precedesRaise := nearly(capacity, r.from) && t.Time.Before(r.time.Add(rolloutTime))
 			return precedesRaise && !r.stillThrashes && h.wasUnused(&r)
 		})

@@ -16,6 +16,8 @@ import (
 //
 // An engine touches that memory only as it fills it, so today's usage says nothing about how much it may take later. An unknown setting
 // therefore forbids a scale-down of memory, until a person states the setting in an annotation or in the policy.
+//
+// A source is a program that reports usage and settings, from the engine's metrics or from the pod's spec.
 
 // statedOverhead is the memory that an engine is assumed to need beside a stated setting, as a share of that setting.
 const statedOverhead = 0.25
@@ -78,13 +80,14 @@ func (f *facts) statedSetting() (stated StatedSetting, err error) {
 // A statement fills in an unknown setting, and replaces one that is only the engine's default. It may be outdated, so it never replaces a
 // value that the engine has reported, and it replaces a value from the pod's spec only with an amount that is at least as large.
 func (f *facts) withStatedSetting(settings []Setting) []Setting {
-	h, read := f.history, Setting{ReadAtStart: true}
+	// If nothing is reported, assume the cautious case: the engine reads its setting only when it starts.
+	h, reported := f.history, Setting{ReadAtStart: true}
 	if len(settings) > 0 {
-		read = settings[len(settings)-1]
+		reported = settings[len(settings)-1]
 	}
-	stated, _ := f.statedSetting()
-	isRead := read.Bytes > 0 && (read.FromEngine || !h.Pods.SettingIsDefault)
-	isDefault := read.Bytes > 0 && !isRead
+	stated, _ := f.statedSetting() // unknownSetting reports a wrong annotation.
+	isConfigured := reported.Bytes > 0 && (reported.FromEngine || !h.Pods.SettingIsDefault)
+	isDefault := reported.Bytes > 0 && !isConfigured
 	hasAnnotation := h.Pods.StatedSetting != "" && !f.policy.ForSidecar
 	switch {
 	case stated.None && isDefault && hasAnnotation:
@@ -92,31 +95,32 @@ func (f *facts) withStatedSetting(settings []Setting) []Setting {
 		return nil
 	case stated.Bytes == 0 && stated.Share == 0:
 		return settings
-	case isRead && (read.FromEngine || stated.Bytes < read.Bytes):
+	case isConfigured && (reported.FromEngine || stated.Bytes < reported.Bytes):
 		return settings
 	}
 	s := Setting{
-		Engine: cmp.Or(read.Engine, h.Pods.Engine, "its engine"), Name: cmp.Or(read.Name, "memory_setting"), LimitBytes: h.capacity(size.Memory),
-		Bytes: stated.Bytes, Mode: SettingFixed, ReadAtStart: read.ReadAtStart,
+		Engine: cmp.Or(reported.Engine, h.Pods.Engine, "its engine"), Name: cmp.Or(reported.Name, "memory_setting"), LimitBytes: h.capacity(size.Memory),
+		Bytes: stated.Bytes, Mode: SettingFixed, ReadAtStart: reported.ReadAtStart,
 	}
 	if stated.Share > 0 {
 		s.Bytes, s.Mode = times(stated.Share, s.LimitBytes), SettingFollows
-		s.ReadAtStart = read.ReadAtStart || read.Mode != SettingFollows
+		// The engine is trusted to adapt to a new limit while it runs only if a source has reported just that.
+		s.ReadAtStart = reported.ReadAtStart || reported.Mode != SettingFollows
 	}
 	s.FloorBytes = WithHeadroom(s.Bytes, statedOverhead)
 	return []Setting{s}
 }
 
 // unknownSetting forbids a scale-down of memory for a container that probably has a setting, while that setting is unknown. A container
-// probably has one if its pods have data, or if it shows signs of a known engine.
+// probably has one if its pods are stateful, or if it shows signs of a known engine.
 //
-// The hold applies where a scale-down would lower the limit. It also applies to the request alone, if the workload's operator refuses a
-// request that is below the setting.
+// This hold, a lower bound at the current size, applies where a scale-down would lower the limit. It also applies to the request alone, if
+// the workload's operator refuses a request that is below the setting.
 func unknownSetting(f *facts) []Floor {
 	h, s := f.history, &f.setting
 	engine := cmp.Or(s.Engine, h.Pods.Engine)
 	stated, err := f.statedSetting()
-	hasNoMaximum := s.FromEngine || s.Mode == SettingFixed
+	hasNoMaximum := s.FromEngine || s.Mode == SettingFixed // In these cases, a Bytes of 0 means "no maximum", and not "unknown".
 	isKnown := s.Bytes > 0 || hasNoMaximum || stated.None || h.Pods.SettingFollows
 	mayHaveOne := engine != "" || (h.Pods.Stateful && !f.policy.ForSidecar)
 	if !h.Pods.Known || !f.ruleSizes(size.Memory) {

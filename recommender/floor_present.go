@@ -47,6 +47,7 @@ func (h *History) cpuPerReplica(s *Slot, replicas int64) int64 {
 		return s.CPUMillis
 	}
 	// In a rollout, an old pod and its replacement are both measured in the same slot, but they did not carry their load at the same time.
+	// So the total is scaled down to the number of replicas that ran together.
 	together := min(measured, cmp.Or(h.mostReplicasIn(s), measured))
 	return max(s.CPUMillis, s.CPUTotalMillis*together/measured/replicas)
 }
@@ -88,6 +89,8 @@ func cpuUsed(f *facts) []Floor {
 	peak = max(peak, used)
 	amount, limit := times(peakHeadroom, peak), h.capacity(size.CPU)
 	message := fmt.Sprintf("it used up to %s in the last %s, and a lower CPU limit has to leave room above that", Cores(peak), h.DescribeWindow(window))
+	// A limit that could fall by less than a quarter stays as it is. But where the request is not resized to follow the load, the limit may
+	// always return to its lasting part, the one without temporary CPU, if the peak fits well into that.
 	switch lasting := f.lastingCPU.capacity(); {
 	case amount > times(worthLowering, limit) && f.followsLoad(size.CPU):
 		amount = limit
@@ -108,6 +111,8 @@ func replicasUsed(f *facts) []Floor {
 	if !f.ruleSizes(size.Replicas) || cpuEach == 0 {
 		return nil
 	}
+	// Unless the limit is sized apart from the request, the CPU of a replica is about to change too. It will be what the rule asks for, or
+	// the recent usage of the busiest replica if that is more, because cpuUsed keeps that.
 	if asked := f.ruleNeed.Size.CPUMillis; asked > 0 && !f.keepsLimit(size.CPU) {
 		busiest, _ := h.highestInLast(recentUsageTime, func(s *Slot) int64 { return s.CPUMillis })
 		cpuEach = max(asked, min(busiest, cpuEach))
@@ -129,6 +134,7 @@ func cpuThrottled(f *facts) []Floor {
 	slots, seconds := h.slotsInLast(window), 0.0
 	for i := len(slots) - 1; i >= 0; i-- {
 		seconds += float64(slots[i].ThrottledSeconds)
+		// Where throttling is not measured, a slot with usage at the limit counts as throttled for a quarter of its time.
 		if !slots[i].ThrottlingKnown && slots[i].atLimit(h.capacity(size.CPU)) {
 			seconds += float64(atLimitThrottled)
 		}
@@ -159,6 +165,7 @@ func holdWhileUnhealthy(f *facts) (floors []Floor) {
 			hold(r, Reason{reason.ReplicasDown, "replicas keep crashing, so usage says little; it waits until " + Date(end)}, end)
 		}
 	}
+	// A shortage of CPU is signalled again after each CPUSignalInterval, so two intervals without a signal mean that it is over.
 	if signals := f.cpuSignals(h.Now.Add(-2 * CPUSignalInterval)); len(signals) > 0 {
 		end := signals[len(signals)-1].Time.Add(2 * CPUSignalInterval)
 		hold(size.Replicas, Reason{reason.CPUUsed, "a replica was short of CPU; it waits until " + Date(end)}, end)

@@ -16,6 +16,9 @@ import (
 // these steps is a floor: an amount that the service must at least have.
 //
 // "Capacity" is the limit, or the request if no limit is known. A slot is ten minutes of usage.
+//
+// Signals are OOM kills and requests refused as out of memory. Incidents are crashes, evictions and thrashing (repeated disk reads because
+// the page cache is too small). Lasting CPU is the CPU without what was added temporarily for a surge of load.
 
 // probationTime is how long a scale-down is watched.
 const probationTime = day
@@ -38,6 +41,7 @@ func (h *History) probationEnd(scaleDown resize) time.Time {
 			recordStart(slot)
 		}
 	}
+	// A container restarts after a crash or a kill, so those are starts too.
 	for _, crash := range h.incidentsOf(IncidentCrash, scaleDown.time, h.Now) {
 		recordStart(crash.Time)
 	}
@@ -107,6 +111,7 @@ func cpuProbation(f *facts) []Floor {
 // probationFloors returns the floors that follow from the failed scale-downs among the resizes. current is the amount that the service has
 // now. The caps on raises do not apply to a revert, because the service has had that size before.
 func (h *History) probationFloors(r size.Resource, current int64, resizes []resize, harmOf func(resize) harm) (floors []Floor) {
+	// wait is 8 days, and lifetime is 90. For memory, both are shorter under a rule that looks at less than 8 days of usage.
 	wait, lifetime := Window, SignalLifetime
 	if r == size.Memory {
 		wait, lifetime = h.scaleToMemoryWindow(wait), h.scaleToMemoryWindow(lifetime)
@@ -120,12 +125,12 @@ func (h *History) probationFloors(r size.Resource, current int64, resizes []resi
 		})
 		floor := Floor{Resource: r, Amount: min(current, failed.from), Limit: true, End: failed.noticed.Add(wait)}
 		switch age := h.Now.Sub(failed.noticed); {
-		case age < wait && current < failed.from && !isRetried:
+		case age < wait && current < failed.from && !isRetried: // Give the earlier size back.
 			floor.Amount, floor.Cause, floor.Urgent, floor.cap = failed.from, Reason{reason.ScaleDownReverted, message}, true, uncapped
 			floor.brief = failed.what + " after the last scale-down"
-		case age < wait:
+		case age < wait: // Keep the size.
 			floor.Cause = Reason{reason.ScaleDownFailed, message + "; there is no new attempt before " + Date(floor.End)}
-		case age < lifetime:
+		case age < lifetime: // Allow a scale-down that stays above the size that failed.
 			end := failed.noticed.Add(lifetime)
 			floor = floorAboveLimit(r, failed.to, Reason{reason.ScaleDownFailed, message + "; it stays clear of that size until " + Date(end)}, end)
 			floor.Amount = min(floor.Amount, current, failed.from)
@@ -157,8 +162,8 @@ func (h *History) rolloutBegin(scaleDown resize) time.Time {
 func (h *History) memoryHarm(scaleDown resize) harm {
 	begin, crashesEnd := h.rolloutBegin(scaleDown), h.probationEnd(scaleDown)
 	end := crashesEnd
-	// No source reports when this service starts, so a probation that waits for a start might never end. Only crashes, which imply a start,
-	// are watched for longer than a day.
+	// For a service outside Kubernetes, nothing may report its starts, so a probation that waits for a start might never end. Then only
+	// crashes, which imply a start, are watched for longer than a day.
 	if !h.Pods.Known && len(h.Starts) == 0 {
 		end = scaleDown.time.Add(probationTime)
 	}
@@ -174,6 +179,7 @@ func (h *History) memoryHarm(scaleDown resize) harm {
 	if thrashing := h.thrashingAt(scaleDown.to, begin, end); len(thrashing) > 0 {
 		return harm{thrashing[0].Time, "it thrashed"}
 	}
+	// Repeated crashes count if there were none in the day before the scale-down, and if memory had not been raised again by then.
 	loop := firstRepeatedCrash(h.incidentsOf(IncidentCrash, scaleDown.time, crashesEnd))
 	isNew := firstRepeatedCrash(h.incidentsOf(IncidentCrash, scaleDown.time.Add(-probationTime), scaleDown.time)).IsZero()
 	if sizeThen := h.changeAt(loop); !loop.IsZero() && isNew && sizeThen.capacity(size.Memory) <= scaleDown.to {
@@ -209,11 +215,13 @@ func (f *facts) cpuHarm(scaleDown resize, limits []resize) harm {
 		if raise := h.changeAt(revertedAt); raise.CPUCause != reason.ScaleDownReverted && h.changeAt(scaleDown.time).CPUCause != "" {
 			return harm{} // The history has the causes of these changes, and the raise was not a revert.
 		}
+		// A revert would have kept the limit for 8 days, so an earlier scale-down shows that the raise was none.
 		if slices.ContainsFunc(following, func(r resize) bool { return r.to < r.from && r.time.Sub(revertedAt) < Window-time.Hour }) {
 			return harm{}
 		}
 		return harm{revertedAt, what}
 	}
+	// Throttling after the next change of the limit is not caused by this scale-down.
 	if len(following) > 0 && following[0].time.Before(end) {
 		end = following[0].time
 	}

@@ -13,6 +13,9 @@ import (
 // Some services grow by getting groups of replicas beside them, each with a size of its own, as a TiDB cluster does. This file is Decide
 // for a policy with such groups. The service itself, called the base, keeps its size. The policy's rule names one group that should grow or
 // shrink, and that change is then limited by the policy's bounds and by guardrails, which are checks such as a cool-down.
+//
+// A pin is a size that a person has chosen, and an override is a pin or a minimum for certain hours. A service is asleep while it is scaled
+// to zero. The target is the size to apply now.
 
 // Groups says which replicas may be added beside a service. The service itself, the base, then stays as its owner declared it,
 // and the policy's bounds on replicas are for base and groups together.
@@ -83,6 +86,7 @@ func keepGroup(p *Policy, h *History) Decision {
 
 // decideGroups is Decide for a policy with groups.
 func decideGroups(p *Policy, h *History) Decision {
+	// First decide about the base, which only reports its shortages. Pins are left out, because here they bound the total replicas.
 	base := &Policy{Rule: keepSizeRule{}, Step: p.Step, Disruption: p.Disruption, Limits: p.Limits}
 	unpinned := *h
 	unpinned.Pins = nil
@@ -126,6 +130,7 @@ type groupDraft struct {
 // findBounds sets low and high from the policy, its minimums for certain hours, and the pins (sizes that a person has chosen).
 func (gd *groupDraft) findBounds() {
 	gd.low, gd.high = gd.policy.Min.Replicas, cmp.Or(gd.policy.Max.Replicas, size.MaxReplicas)
+	// Reuse the code for the overrides of ordinary services, with a history that has only what that code reads.
 	h := History{Now: gd.history.Now, Pins: gd.history.Pins, Asleep: gd.history.Asleep}
 	f := &facts{policy: gd.policy, history: &h}
 	f.findPins()
@@ -137,13 +142,14 @@ func (gd *groupDraft) findBounds() {
 			gd.expireAt(floor.End)
 		}
 	}
+	// A pin to an exact number is an upper bound too.
 	if f.exactPin(size.Replicas) != nil {
 		gd.high, gd.followsOverride = gd.low, gd.totalReplicas() != gd.low
 	}
 	if pin := f.pins[size.Replicas]; pin != nil {
 		gd.isPinned = gd.followsOverride && (!pin.AtLeast || gd.totalReplicas() < pin.Size.Replicas)
 	}
-	if gd.isPinned {
+	if gd.isPinned { // A pin overrules a mode that only the service's team has set.
 		gd.Modes = f.modesInForce()
 	}
 }
@@ -285,6 +291,7 @@ func (gd *groupDraft) applyBounds(need GroupNeed) {
 	if asked != nil {
 		current, recommended := asked.Current.Replicas, asked.Recommended.Replicas
 		others := gd.totalReplicas() - recommended
+		// Both bounds include the current number, so they can only cancel the rule's change, and never reverse it.
 		most, least := max(current, high-others), min(current, low-others, gd.maxReplicas(asked))
 		gd.recommend(asked, max(min(recommended, most), least))
 	}
@@ -347,6 +354,7 @@ func (gd *groupDraft) applyGuardrails() {
 			d.Recommended.Replicas = 0
 		}
 		guardrails := []guardrail{{holds: forbiddenByMode}, {holds: autoscaler}}
+		// doubtfulPolicy holds a scale-down while the policy has a mistake. A pin is exempt from that, and any override from the waits.
 		if !gd.isPinned {
 			guardrails = slices.Insert(guardrails, 0, guardrail{holds: doubtfulPolicy})
 		}

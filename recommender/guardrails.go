@@ -14,6 +14,9 @@ import (
 // This file has the stage of Decide that turns the recommended size into the target, which agents apply now. A guardrail is a check that
 // can hold back the change of a resource: for example, a service should shrink from 2Gi to 1Gi, but was resized an hour ago and is in its
 // cool-down. The list of all guardrails is in decide.go.
+//
+// The draft d is the decision while it is being computed. A floor is the least that the service should have for one cause. A pin is a size
+// that a person has chosen, and pins and minimums together are overrides. Temporary CPU is added for a surge of load and then given back.
 
 // guardrail is one check of a recommended change. It has either holds or delays, which return the zero Reason if the change may be made.
 // They are called only for resources that would change.
@@ -56,6 +59,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			}
 			if why, end := guardrail.check(d, r); why.Code != "" {
 				d.addHold(r, why)
+				// If the policy couples CPU and memory, holding one of them holds the other too.
 				for _, held := range d.policy.movingWith(r) {
 					target.Set(held, d.Current.Get(held))
 					d.holdBack(held, why, end)
@@ -68,6 +72,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			}
 		}
 	}
+	// If only one of CPU and memory is held, a scale-down of the other may break the policy's range of memory per core, and is held too.
 	target = d.holdForMemoryPerCore(target)
 	d.Target = d.limitToMaxChange(target)
 	d.TargetLimits = d.limitsFor(d.Target)
@@ -76,10 +81,12 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 			"if it is applied on " + Date(d.history.Now) + ", the next may follow on " + Date(d.nextPartTime(target))}
 		d.held = append(d.held, why)
 		for _, r := range size.Resources {
-			if has := d.Current.Get(r); d.Target.Get(r) == has && target.Get(r) != has { // The next size changes only the other resource.
+			if current := d.Current.Get(r); d.Target.Get(r) == current && target.Get(r) != current {
+				// This resource should change, but the first part of the change moves only the other one.
 				d.Verdicts[r].recordObstacle(why, time.Time{})
 			}
 			if d.Target.Get(r) > target.Get(r) {
+				// Show among the floors why the request stays above the recommended one.
 				d.listFloor(r, d.Target.Get(r), why, time.Time{})
 			}
 		}
@@ -136,7 +143,7 @@ func neededMemory(d *draft, r size.Resource) Reason {
 }
 
 // forbiddenByMode holds a change that the policy's mode for the resource forbids. A pin overrules a mode that only the service's team has
-// set.
+// set, so a change for a pin is checked against Central, the policy without the team's settings.
 func forbiddenByMode(d *draft, r size.Resource) Reason {
 	if d.changeOverrulesTeam(r) && d.forbiddingMode(d.policy.Central, r) == "" {
 		return Reason{}
@@ -163,7 +170,7 @@ func (d *draft) forbiddingMode(p *Policy, r size.Resource) string {
 		return ""
 	case d.isReverting(r) && d.endCode(r) == reason.RolledBack: // Otherwise the raises for a bad release would outlast it.
 		return ""
-	case p.ModeMessages[r] != "" && d.isReverting(r): // Nobody chose the mode, and each pin would otherwise stay for good.
+	case p.ModeMessages[r] != "" && d.isReverting(r): // The mode is only a default, and each pin would otherwise stay for good.
 		return ""
 	default:
 		return reason.UpOnly
@@ -194,6 +201,7 @@ func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 		// start a cool-down for the memory.
 		last = lastResize(r)
 	}
+	// A request that follows the load is resized in place many times a day, and so has no cool-down.
 	if last.IsZero() || f.followsLoad(r) {
 		return time.Time{}
 	}
@@ -268,6 +276,7 @@ func byDirection[T any](d *draft, r size.Resource, values Directions[T]) T {
 // limitToMaxChange returns as much of the change to the target as Policy.MaxChange allows at once. One step is always allowed, or else a
 // small service could never change. Urgent raises, temporary CPU and the changes for a pin or a minimum are not limited.
 func (d *draft) limitToMaxChange(target size.Size) size.Size {
+	// goal is the target cut to the largest change, and near is the range between the current size and the goal.
 	goal, near := target, sizeRange{}
 	for _, r := range size.Resources {
 		current, wanted := d.Current.Get(r), target.Get(r)

@@ -10,7 +10,11 @@ import (
 
 // The methods in this file work on a finished Decision. The server calls them after Decide, to hold back a change for reasons that the
 // recommender does not know: a person has stopped all changes of the service, or the brake is on. The brake limits how many services are
-// scaled down within an hour. They change the Target, which agents apply, and leave Recommended as it is.
+// scaled down within an hour. The methods change the Target, which is the size that agents apply in the cluster now, and leave Recommended
+// as it is.
+//
+// A resource can be held by a floor too, which is the least that the service should have for one cause. Temporary CPU is added for a surge
+// of load and then given back, and Decision.Lasting is the CPU without it. A pin is a size that a person has chosen.
 
 // Hold keeps the size as it is, whatever is recommended.
 func (d *Decision) Hold(why Reason) { d.HoldUntil(why, time.Time{}) }
@@ -40,6 +44,8 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 			}
 		}
 	}
+	// The reason is recorded. Now take the scale-downs out of the target, if it has any for the service itself or for one of its groups of
+	// replicas.
 	lowersLimit := d.TargetLimits.CPUMillis < d.CurrentLimits.CPUMillis
 	lowersOwn := d.Current.Exceeds(d.Target) || lowersLimit
 	if !lowersOwn && !slices.ContainsFunc(d.Groups, func(g Group) bool { return g.Current.Exceeds(g.Target) }) {
@@ -56,6 +62,7 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 			target.CPUMillis, target.MemoryBytes = pair.CPUMillis, pair.MemoryBytes
 		}
 	}
+	// Where a request has been put back, its limit keeps the current ratio to it.
 	scaled := d.CurrentLimits.Scaled(d.Current, target)
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if target.Get(r) != d.Target.Get(r) {
@@ -73,7 +80,8 @@ func (d *Decision) HoldScaleDown(p *Policy, why Reason) {
 }
 
 // holdBack records why the recommended change of a resource is not made, but does not change the target. Unless the reason only delays the
-// change, the resource is marked as Withheld. A reason against a scale-down is also listed as a floor at the present size.
+// change, the resource is marked as Withheld, which says that the change should not be made by hand either. A reason against a scale-down
+// is also listed as a floor at the present size.
 func (d *Decision) holdBack(r size.Resource, why Reason, end time.Time) {
 	if !d.changes(r) {
 		return
@@ -113,6 +121,7 @@ func (d *Decision) Brake(p *Policy, why Reason) {
 	if !d.NeedsBrake() {
 		return
 	}
+	// Hold every scale-down, and then restore the changes that are exempt.
 	before := *d
 	d.HoldScaleDown(p, why)
 	for _, r := range size.Resources {

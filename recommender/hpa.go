@@ -16,6 +16,9 @@ import (
 // So such a request is not chosen from the usage alone, but by a replay, which computes what the autoscaler would have done with the
 // recorded usage and another request. hpa_replay.go does that for CPU, and hpa_workingset.go for memory. Here, "target" means the value
 // that the autoscaler aims at.
+//
+// A floor is the least that the service should have for one cause, and a guardrail is a check that can hold a change back. Lasting CPU is
+// the CPU without the temporary part that was added for a surge of load. A slot is ten minutes of usage.
 
 // Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.
 type Autoscaler struct {
@@ -43,6 +46,7 @@ type AutoscalerTargets struct {
 	OwnPercent, OwnValue int64 // the same for this container alone, as in a ContainerResource metric
 }
 
+// countsPod reports whether there is a target for the sum of the pod's containers.
 func (t AutoscalerTargets) countsPod() bool { return t.Percent > 0 || t.Value > 0 }
 
 func (t AutoscalerTargets) hasPercent() bool { return t.Percent > 0 || t.OwnPercent > 0 }
@@ -67,6 +71,7 @@ func (a *Autoscaler) setsReplicas() bool { return *a != Autoscaler{} && !a.Gone 
 
 // scalesBy reports whether the replicas depend on the request of a resource.
 func (a *Autoscaler) scalesBy(r size.Resource) bool {
+	// The array is indexed by resource: CPU, memory, replicas.
 	return a.Scales() && [...]bool{a.ByCPU, a.ByMemory, false}[r]
 }
 
@@ -166,6 +171,7 @@ func (h *History) whyNoReplay(r size.Resource) string {
 func (f *facts) aboveAverageValue(r size.Resource) Floor {
 	h, targets := f.history, f.history.Autoscaler.targets(r)
 	value := targets.OwnValue
+	// A target for the whole pod is left to the main container, and the lower of the two targets is reached first.
 	if targets.Value > 0 && !f.policy.ForSidecar {
 		value = min(cmp.Or(value, targets.Value), targets.Value)
 	}
@@ -209,6 +215,7 @@ func (d *draft) suitsAutoscaler(r size.Resource) bool {
 		floor := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == reason.Autoscaled })
 		return recommended >= d.lastingSize().Get(r) || floor == nil || recommended >= floor.Amount
 	}
+	// The rest is about raises. More replicas do not cure a lack of memory, and an autoscaler that is at its maximum or deleted adds none.
 	if r == size.Memory || h.isAtMaximum() || h.Autoscaler.Gone {
 		return true
 	}
@@ -297,6 +304,7 @@ func (h *History) utilization(r size.Resource) (percent, target int64) {
 	for _, other := range h.countedContainers(r) {
 		used, requested = used+other.latestUsage(r), requested+other.Current.Get(r)
 	}
+	// This compares ofPod/targets.Percent with percent/target, without dividing.
 	if ofPod := 100 * used / requested; targets.Percent > 0 && ofPod*target >= percent*targets.Percent {
 		return ofPod, targets.Percent
 	}

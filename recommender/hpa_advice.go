@@ -13,6 +13,9 @@ import (
 //
 // It finds what an edit would free with a trial: a replay of the recorded load under the edited autoscaler (hpa_replay.go). Each piece of
 // advice is replayed on top of the pieces before it, so the amounts that they free can be added up.
+//
+// A slot is ten minutes of usage. Margins say how far a request has to stay from the point at which the autoscaler can no longer serve the
+// load, and bounds are those margins as numbers for one service.
 
 const (
 	// adviceAfter is how much usage history advice needs. Tidemark takes a resize back when the first peak comes, but it cannot take back
@@ -57,11 +60,12 @@ func (f *facts) autoscalerAdvice(d *Decision) []OwnerAdvice {
 		return nil
 	}
 	// The replay assumes that the recommended memory has been applied. Otherwise the memory that the recommendation frees would count as
-	// freed by the advice too.
+	// freed by the advice too. Provisional, if it is set, estimates the recommendation after the waits for more data are over.
 	sized := *recorded
 	sized.podMemory += float64(cmp.Or(d.Provisional.MemoryBytes, d.Recommended.MemoryBytes) - f.expectedMemory())
-	owners := f.ownersTrial(&sized)
-	bounds := owners.boundsFor(adviceMargins, owners.shortSlots(len(recorded.slotPeaks)))
+	// The bounds allow whatever the request that the owner chose would already have caused.
+	ownersTrial := f.ownersTrial(&sized)
+	bounds := ownersTrial.boundsFor(adviceMargins, ownersTrial.shortSlots(len(recorded.slotPeaks)))
 	ad := adviser{facts: f, replay: &sized, bounds: bounds, present: sized.try(a, d.expectedCPU())}
 	if !ad.adviseTarget() {
 		ad.adviseValue()
@@ -89,12 +93,16 @@ func (f *facts) mayAdviseAutoscaler(d *Decision) bool {
 // bestTrial returns the trial with the request that Tidemark would choose under a changed autoscaler, and whether any request is within the
 // bounds. If the best request is too close to the present one for the policy to resize, the trial keeps the present one.
 func (ad *adviser) bestTrial(changed *Autoscaler) (trial, bool) {
+	// Try no request below what the usage calls for, unless the present one is lower already.
 	least := min(ad.lastingRuleNeed.Size.CPUMillis, int64(ad.present.request))
 	if !changed.CPU.hasPercent() {
+		// Under an averageValue target, the request must stay above this container's share of that value. Requests do not affect such a
+		// threshold, hence the zeros.
 		value := threshold(changed.CPU, 0, 0, ad.ownShare) * ad.ownShare
 		least = max(least, int64(valueHeadroom*value))
 	}
 	best, found := ad.cheapest(changed, &ad.bounds, least, int64(ad.bounds.owners.request), ad.policy)
+	// A request that is resized in place to follow the load has no smallest change.
 	wouldFollowLoad := !changed.CPU.hasPercent() && ad.followsUnderAverageValue()
 	isTooSmallAStep := best.request < ad.present.request && best.request > (1-ad.policy.MinChange.Down)*ad.present.request
 	if found && isTooSmallAStep && !wouldFollowLoad {
@@ -202,6 +210,7 @@ func roundValue(millis float64) int64 {
 func (ad *adviser) adviseMinimum() {
 	changed := new(*ad.present.Autoscaler)
 	present, advised := changed.MinReplicas, max(fewestAdvised, changed.NeededReplicas)
+	// NeededReplicas is the fewest that the disruption budgets and zones allow. If that is unknown, no lower minimum is safe to advise.
 	if changed.NeededReplicas == 0 || advised >= present {
 		return
 	}

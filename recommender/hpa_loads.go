@@ -12,8 +12,8 @@ import (
 // tries is a trial. This file prepares the input of all trials: the load of the whole service in each ten-minute slot. Four replicas that
 // use 500m each are a load of 2 cores, and that load would be the same with any other number of replicas.
 //
-// The load includes all containers of the pod that the autoscaler's metric counts. This code runs for each autoscaled service in each
-// sweep, so it keeps only the numbers that trials need.
+// The load includes all containers of the pod that the autoscaler's metric counts. This code runs each time that an autoscaled service is
+// evaluated, so it keeps only the numbers that trials need.
 
 // load is the CPU that the replicas used together in one slot.
 type load struct {
@@ -40,8 +40,8 @@ type replay struct {
 	quietest, busiest load    // the lowest and the highest values of the fields usual and otherMetricReplicas
 	ownHighest        float64 // the highest usual load of this container alone
 	ownShare          float64 // this container's share of the load
-	// idle is the lowest usage of one replica. A part of that may be overhead, which each added replica would use too. The usage does not
-	// show how large that part is, so the bounds for a request assume that all of it is. A low value counts only if two slots in a row show
+	// idle is the lowest usage of one replica. A part of that may be fixed overhead, which each added replica would use too. The usage does
+	// not show how large that part is, so a replay assumes that all of it is overhead. A low value counts only if two slots in a row show
 	// it, because a slot whose rates are measured only in part is too low.
 	idle float64
 	// startExtra is the most CPU that a starting replica has used on top of its load in a rollout, and rollout is the load of that slot.
@@ -65,6 +65,7 @@ func (f *facts) replay() *replay {
 	if f.cachedReplay == nil {
 		f.cachedReplay = &replay{idle: math.Inf(1), quietest: load{usual: math.Inf(1), otherMetricReplicas: math.Inf(1)}}
 		f.cachedReplay.addPod(f)
+		// Usage above eight times the CPU that the owner chose, and above eight cores, is implausible.
 		f.cachedReplay.addLoads(f.history, maxGrowth*max(f.ownersCPU().capacity(), core))
 	}
 	if len(f.cachedReplay.slotPeaks) == 0 {
@@ -92,6 +93,9 @@ func (p *replay) addPod(f *facts) {
 
 // addLoads fills in the loads from the usage of the Window. It leaves out the slots in which a replica has used more than plausibleMillis,
 // as those are errors of measurement.
+//
+// For each slot of those 8 days, it computes the load of all pods, corrects it for starting replicas and other metrics, and records it in
+// slotPeaks, in the samples and in the extremes. Names with "own" are about this container alone, and the others about the whole pod.
 func (p *replay) addLoads(h *History, plausibleMillis int64) {
 	slots := h.Since(h.Now.Add(-Window))
 	p.slotPeaks, p.samples = make([]slotPeak, 0, len(slots)), make([]load, 0, len(slots)/sampleStride+2)
@@ -112,6 +116,7 @@ func (p *replay) addLoads(h *History, plausibleMillis int64) {
 			replicas = float64(slotSize.replicas)
 		}
 		l := load{usual: perPod * replicas, replicas: replicas}
+		// Only the busiest replica's peak is known, so all replicas are assumed to peak by the same factor.
 		l.peak = l.usual * float64(slot.cpuPeak()) / float64(slot.CPUMillis)
 		isRollout := slot.Starting && replicas < float64(slot.CPUReplicas)
 		if extra := float64(slot.cpuPeak() - slot.CPUMillis); isRollout && extra > p.startExtra {
@@ -161,6 +166,7 @@ func (l *load) correctByAutoscaler(a *Autoscaler, slot *Slot, slotSize sizeInSlo
 		// is computed separately, from startExtra.
 		l.peak = l.usual + (l.peak-l.usual)/l.replicas
 	}
+	// Going by CPU, the autoscaler would have removed a replica, because one fewer could have served even the peak.
 	hasSpareReplica := l.replicas > float64(a.MinReplicas) && l.peak < (l.replicas-1)*threshold*(1-tolerance)
 	if a.HasOtherMetrics && hasSpareReplica {
 		l.otherMetricReplicas = l.replicas
@@ -197,7 +203,7 @@ func (f *facts) expectedMemory() int64 {
 	switch {
 	case f.policy.Modes.Memory == ModeOff, f.policy.Modes.Memory == ModeUpOnly:
 		return h.Current.MemoryBytes
-	case len(f.settings) > 0, f.keepsCache(), h.Autoscaler.ByMemory:
+	case len(f.settings) > 0, f.keepsCache(), h.Autoscaler.ByMemory: // A heap, a page cache or the HPA probably keeps the memory.
 		return h.Current.MemoryBytes
 	default:
 		return min(h.Current.MemoryBytes, cmp.Or(f.ruleNeed.Size.MemoryBytes, h.Current.MemoryBytes))
@@ -208,7 +214,7 @@ func (f *facts) expectedMemory() int64 {
 func (h *History) isAlwaysScaling() bool {
 	first, after := h.changesDuring(h.Now.Add(-Window), h.Now)
 	isAtMinimum := func(c Change) bool { return c.Size.Replicas <= h.Autoscaler.MinReplicas }
-	return !slices.ContainsFunc(h.Changes[first:after], isAtMinimum) && h.MeanReplicas() > 0
+	return !slices.ContainsFunc(h.Changes[first:after], isAtMinimum) && h.MeanReplicas() > 0 // The mean is 0 unless they rose and fell.
 }
 
 // meanCPU returns the mean usage of the busiest replica in the last day.
@@ -238,13 +244,13 @@ func (c *sizeCursor) during(start int64) sizeInSlot {
 	for len(c.changes) > 0 && c.changes[0].Time.Unix() <= start {
 		c.current, c.changes = c.changes[0].Size, c.changes[1:]
 	}
-	in := sizeInSlot{request: c.current.CPUMillis, replicas: c.current.Replicas}
+	highest := sizeInSlot{request: c.current.CPUMillis, replicas: c.current.Replicas}
 	for len(c.changes) > 0 && c.changes[0].Time.Unix() < start+slotSeconds {
 		next := c.changes[0].Size
-		in = sizeInSlot{max(in.request, next.CPUMillis), max(in.replicas, next.Replicas), in.hasRisen || next.Replicas > c.current.Replicas}
+		highest = sizeInSlot{max(highest.request, next.CPUMillis), max(highest.replicas, next.Replicas), highest.hasRisen || next.Replicas > c.current.Replicas}
 		c.current, c.changes = next, c.changes[1:]
 	}
-	return in
+	return highest
 }
 
 // loadCursor goes through the usage of several containers, slot by slot.
@@ -263,7 +269,8 @@ func (c loadCursor) perReplica(start int64) (used float64) {
 		for len(slots) > 1 && slots[1].Start <= start {
 			slots = slots[1:]
 		}
-		if c[i] = slots; len(slots) > 0 && slots[0].CPUReplicas > 0 {
+		c[i] = slots // The next call continues from here.
+		if len(slots) > 0 && slots[0].CPUReplicas > 0 {
 			used += float64(slots[0].cpuTotal()) / float64(slots[0].CPUReplicas)
 		}
 	}

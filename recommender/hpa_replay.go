@@ -17,8 +17,12 @@ import (
 // cores, a request of 1 core and a target of 50 %, that gives 4 replicas. It takes the metric that asks for the most replicas, and changes
 // nothing within its tolerance.
 //
-// A replay does the same with the recorded load of the Window (hpa_loads.go), for requests that the service has never had. Each such
+// A replay does the same with the recorded load of the last 8 days (hpa_loads.go), for requests that the service has never had. Each such
 // request is a trial, and the cheapest trial that is safe wins.
+//
+// The load is the CPU usage of all replicas together, in slots of ten minutes: its usual value, and its peak in one minute. The owner's
+// request is the last one that a person chose. Lasting CPU leaves out what was added temporarily for a surge of load. The result is a
+// floor: the least request that the service should have.
 
 // threshold returns the usage of one pod above which an autoscaler with these targets wants more replicas, in millicores. Its arguments are
 // this container's request, the requests of the other containers that the autoscaler counts, and this container's share of the pod's usage.
@@ -29,7 +33,7 @@ func threshold(t AutoscalerTargets, request, others, ownShare float64) float64 {
 		float64(t.Percent) / 100 * (request + others), float64(t.Value),
 		float64(t.OwnPercent) / 100 * request / ownShare, float64(t.OwnValue) / ownShare,
 	} {
-		if allowed > 0 {
+		if allowed > 0 { // A target that is not set gives 0.
 			lowest = min(lowest, allowed)
 		}
 	}
@@ -63,6 +67,7 @@ func (t *trial) replicasFor(l *load) float64 {
 // that the sidecars have their smallest requests. The result is infinite if the autoscaler would never stop adding replicas.
 func (t *trial) mostReplicas() float64 {
 	lowestThreshold := threshold(t.CPU, t.request, t.othersLeastCPU, t.ownShare)
+	// idle is the lowest usage of a replica, and startExtra is what a starting replica uses on top of its load.
 	if lowestThreshold <= max(t.idle, t.startExtra) {
 		return math.Inf(1) // Each new replica would add more usage than it takes away.
 	}
@@ -82,6 +87,7 @@ func (t *trial) returnsToMinimum() bool { return t.idle <= holdingRatio(t.MinRep
 func (t *trial) worstPeak() (worst float64) {
 	replicasPerMilli := 1 / (t.upperTolerance() * t.threshold)
 	for _, slot := range t.slotPeaks {
+		// A fast path: skip a slot that would not be the worst even with the fewest replicas.
 		if float64(slot.ownPeak) > worst*t.request*float64(t.MinReplicas) {
 			worst = max(worst, float64(slot.ownPeak)/t.request/t.clampReplicas(float64(slot.baseLoad)*replicasPerMilli, float64(slot.otherMetricReplicas)))
 		}
@@ -94,6 +100,9 @@ func (t *trial) isShortIn(slots int) bool { return t.shortSlots(slots+1) > slots
 
 // shortSlots counts the slots in which a peak would take a replica above its request, because the autoscaler has not added enough replicas
 // yet. It stops counting at limit.
+//
+// A peak is over before the autoscaler reacts, so the replicas for the load just before it (baseLoad) have to serve this container's peak
+// (ownPeak). replicasPerMilli is how many replicas the autoscaler runs for each millicore of load, at the edge of its tolerance.
 func (t *trial) shortSlots(limit int) (count int) {
 	replicasPerMilli := 1 / (t.upperTolerance() * t.threshold)
 	// The first condition in the loop is a fast path. It rules most slots out without rounding the replicas: their peak fits into the
@@ -206,6 +215,7 @@ func (p *replay) cheapest(a *Autoscaler, bounds *requestBounds, least, most int6
 			cheaper, lowestCost = append(cheaper, t), cost
 		}
 	}
+	// Counting shortages is slow, so it is done last, and from the cheapest trial on.
 	for _, t := range slices.Backward(cheaper) {
 		if !t.isShortIn(bounds.shortSlots) {
 			return t, true
@@ -233,11 +243,12 @@ func (f *facts) ownersTrial(p *replay) trial {
 // chooseCPU returns the trial with the request that the service should have. The present request stays unless it breaks the narrow margins,
 // or another one is clearly cheaper.
 func (f *facts) chooseCPU(p *replay) trial {
-	a, owners := &f.history.Autoscaler, f.ownersTrial(p)
-	short := owners.shortSlots(len(p.slotPeaks))
+	a, ownersTrial := &f.history.Autoscaler, f.ownersTrial(p)
+	ownersShortSlots := ownersTrial.shortSlots(len(p.slotPeaks))
 	present := p.try(a, f.lastingCPU.RequestMillis)
-	wide, narrow := owners.boundsFor(wideMargins, short), owners.boundsFor(narrowMargins, short)
+	wide, narrow := ownersTrial.boundsFor(wideMargins, ownersShortSlots), ownersTrial.boundsFor(narrowMargins, ownersShortSlots)
 	least := min(max(f.lastingRuleNeed.Size.CPUMillis, f.policy.Min.CPUMillis), f.lastingCPU.RequestMillis)
+	// This is a sidecar that the autoscaler sees only in the sum of the pod.
 	if f.policy.ForSidecar && a.CPU.OwnPercent == 0 {
 		// The main container's replay already assumes that this sidecar gets its smallest request. Two checks are still needed. The main
 		// container may not be resized at all, so the bounds have to hold with its present request. And a smaller sum of requests means
@@ -248,9 +259,9 @@ func (f *facts) chooseCPU(p *replay) trial {
 		}
 		return present
 	}
-	best, found := p.cheapest(a, &wide, least, int64(owners.request), f.policy)
+	best, found := p.cheapest(a, &wide, least, int64(ownersTrial.request), f.policy)
 	if !found {
-		best = owners
+		best = ownersTrial
 	}
 	if narrow.allows(&present) && best.meanRequests().cost() > (1-worthMoving)*present.meanRequests().cost() {
 		return present
@@ -282,7 +293,7 @@ func (f *facts) replayedCPU() Floor {
 // ReplayedReplicas say by which share an autoscaler adds replicas for a smaller request, on average: 0.2 means 20 % more replicas. Reports
 // subtract the requests of those replicas from the savings.
 type ReplayedReplicas struct {
-	Growth      float64 // from the present request to the recommended one, or to the provisional one if there is that
+	Growth      float64 // from the present request to the one that expectedCPU returns
 	GrowthSoFar float64 // from the owner's request to the present one
 }
 
@@ -300,7 +311,8 @@ func (f *facts) replayedReplicas(d *Decision) ReplayedReplicas {
 	return ReplayedReplicas{Growth: next.meanReplicas()/now - 1, GrowthSoFar: now/owners.meanReplicas() - 1}
 }
 
-// expectedCPU returns the CPU request that reports count on.
+// expectedCPU returns the CPU request that reports count on. That is the estimate for when the waits for more data are over (Provisional),
+// if there is one, or else the recommended request without temporary CPU.
 func (d *Decision) expectedCPU() int64 {
 	return cmp.Or(d.Provisional.CPUMillis, d.Lasting.Recommended.RequestMillis, d.Recommended.CPUMillis)
 }

@@ -15,6 +15,9 @@ import (
 //   - Only further below does it remove replicas.
 //
 // The request has to be large enough for the last case. With a target of 80 % and a working set of 1 GiB, that is well over 1.25 GiB.
+//
+// The result is a floor: the least request that the service should have. The owner's request is the last one that a person chose, and
+// Window is the last 8 days.
 
 const (
 	// peakMargin is the factor by which the peak of the working set stays below the target. returnMargin is the factor by which its usual
@@ -32,12 +35,14 @@ func (s *Slot) workingSet() int64 { return s.MemoryBytes + s.CacheBytes }
 func (f *facts) aboveWorkingSet() Floor {
 	h, targets := f.history, f.history.Autoscaler.Memory
 	percent, fewest := targets.lowestPercent(), h.Autoscaler.MinReplicas
+	// If replicas are ever added, for another metric or as seen in the past, memory must be low enough to let the autoscaler remove them.
 	mayLeaveMinimum := h.Autoscaler.CPU != AutoscalerTargets{} || h.Autoscaler.HasOtherMetrics || h.mostReplicasInWindow() > fewest
 	requestFor := func(container *History) (request, peak int64) {
 		peak, mean := container.workingSets(h.Now.Add(-Window))
 		need := times(peakMargin, peak)
 		if mayLeaveMinimum {
 			usual := max(mean, min(peak, container.latestUsage(size.Memory)))
+			// holdingRatio(n) is the share of the target below which the autoscaler removes one of n replicas.
 			need = max(need, times(returnMargin/holdingRatio(fewest+1), usual))
 		}
 		return ceilDiv(100*need, percent), peak
@@ -64,6 +69,7 @@ func (h *History) workingSets(since time.Time) (peak, mean int64) {
 	resident, slots := h.MemoryPeak(since), h.Since(since)
 	for i := range slots {
 		if slot := &slots[i]; slot.MemoryReplicas > 0 {
+			// MemoryPeak leaves out a single implausible sample, so the min keeps such a sample out of the working set too.
 			used := min(slot.MemoryBytes, resident) + slot.CacheBytes
 			peak, sum, count = max(peak, used), sum+float64(used), count+1
 		}
@@ -112,7 +118,7 @@ func (f *facts) isStuckOnMemory(ratio float64) bool {
 	case f.settingMayFollow(), f.keepsCache(), h.fillsWhatItGets(float64(h.Autoscaler.Memory.lowestPercent()) / 100):
 		return false // The usage would grow with the memory, so the utilization would not fall.
 	case h.isAtMaximum() && ratio > 1:
-		return true
+		return true // Memory alone asks for the maximum, whatever the other metrics say.
 	case cpuTarget > 0 && float64(cpuPercent) > holdingRatio(h.Current.Replicas)*float64(cpuTarget):
 		return false // The CPU load needs these replicas too.
 	case h.Autoscaler.HasOtherMetrics:

@@ -13,9 +13,9 @@ const (
 	nearCPULimit = 0.9 // of the limit; usage above it is near the limit
 	busyCPU      = 0.8 // of the limit; throttling at lower usage comes from short bursts, and not from load
 
-	throttledShare = 0.25 // of wall time
-	saturatedShare = 0.5
-	starvedShare   = 0.5
+	throttledShare = 0.25 // of wall time; a busy container that is throttled for this long is reported as throttled
+	saturatedShare = 0.5  // of wall time; above it, the throttling is reported as saturation, which is more severe
+	starvedShare   = 0.5  // of wall time; a container that waits longer for a busy node is reported as starved
 )
 
 // CPUSignalInterval is how long a source waits before it repeats a signal of CPU for the same size.
@@ -66,6 +66,7 @@ type CPUDetector struct {
 // CPUSignalInterval, unless the shortage has become more severe.
 func (d *CPUDetector) Add(sample CPUSample) (Incident, bool) {
 	signal, ok := sample.shortage()
+	// The kinds are numbered by severity, the most severe last.
 	isRepeat := sample.Size == d.size && signal.Kind <= d.kind && sample.Time.Sub(d.time) < CPUSignalInterval
 	if !ok || isRepeat {
 		return Incident{}, false

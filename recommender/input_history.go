@@ -12,6 +12,8 @@ import (
 // This file has History, the input of Decide beside the policy. It describes one service, which is one container of a workload with all its
 // replicas. Usage comes in slots of ten minutes. A signal is an event such as an OOM kill. A source is a program that reports usage,
 // signals and sizes, and an agent is one that applies the target, the size that Decide wants the service to have now.
+//
+// The policy's rule computes a need from the usage. Limits and requests are per replica, and a capacity is the limit, or else the request.
 
 const (
 	// SlotLength is the time that one row of usage covers.
@@ -40,8 +42,8 @@ type History struct {
 	// Releases say which releases have run when, oldest first. They are empty if the source cannot tell.
 	Releases []RunningReleases
 
-	// Original is the owner's size from before Changes: the last one with OriginOwner, or else the service's first. It is zero if
-	// Changes has all sizes.
+	// Original is the last size that a person chose before Changes begins: the last one with OriginOwner, or else the service's first. The
+	// caps on raises count from such a size. It is zero if Changes has all sizes.
 	Original Change
 
 	Limits    size.Limits // the limits that go with Current
@@ -53,8 +55,8 @@ type History struct {
 	TargetLimitsKnown bool
 	// PendingRescueBytes is the memory request of an urgent raise that agents have been told to make, and that no size shows yet.
 	PendingRescueBytes int64
-	// CanAwaitRelease says that the service's agent can give a size to new pods alone. A scale-down that needs a restart then goes out
-	// although the policy allows none, and takes effect at the owner's next release.
+	// CanAwaitRelease says that the service's agent can give a size to new pods alone. A scale-down that needs a restart is then published
+	// although the policy allows no restart, and takes effect at the owner's next release.
 	CanAwaitRelease bool
 	// HasInPlaceAgent says that the service's agent resizes running pods, and sets requests and limits separately.
 	HasInPlaceAgent bool
@@ -88,12 +90,12 @@ type History struct {
 	Group string
 
 	// Set by Decide.
-	traits             Traits
+	traits             Traits   // the settings of the policy's rule
 	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
-	lasting            []Change // see lastingChanges
-	limitProtects      bool     // see LimitProtects
-	needsCPUHeadroom   bool     // see NeedsCPUHeadroom
-	needsCalmCPU       bool     // see NeedsCalmCPU
+	lasting            []Change // Changes without the CPU that was added temporarily for a surge of load
+	limitProtects      bool     // the memory limit covers rare peaks, so the request has to cover only recent usage
+	needsCPUHeadroom   bool     // usage should stay well below the CPU request
+	needsCalmCPU       bool     // the CPU request must stay steady, and not follow the load
 	exitsWhenFull      bool     // the runtime exits when its heap is full, so a Signal without Kill means a restart too
 }
 
@@ -103,12 +105,12 @@ type Change struct {
 	Size   size.Size // no replicas: the service was stopped
 	Limits size.Limits
 	Origin Origin
-	// MemoryCause is the Adjustment.Cause of the target that a change of memory has followed. If it is empty, the cause is guessed.
+	// MemoryCause is the reason code with which a target asked for this change of memory. If it is empty, the cause is guessed.
 	MemoryCause string
 	// CPUCause is the same for a change of the CPU request or limit.
 	CPUCause string
-	// LastingCPU is the CPU without the temporary part that was added for a surge of load: the Decision.Lasting.Target of that target. It
-	// is zero if no part is temporary, and it is read only where the CPU differs from that of the change before.
+	// LastingCPU is the CPU without the temporary part that was added for a surge of load, as the target that the change has followed
+	// stated it. It is zero if no part is temporary, and it is read only where the CPU differs from that of the change before.
 	LastingCPU CPU
 	// ReplicasCause is the same as MemoryCause for a change of the replicas.
 	ReplicasCause string
@@ -118,7 +120,7 @@ type Change struct {
 	// Revision is that of the latest recommendation that the change has followed, or 0.
 	Revision int64
 
-	authors [3]Author // by resource; set by Decide
+	authors [3]Author // who made the change, by resource; set by Decide
 }
 
 // cause returns the stored cause of the change of a resource, or "".
@@ -152,8 +154,8 @@ type Slot struct {
 	CPUMillis        int64
 	CPUTotalMillis   int64 // of all replicas together
 	MemoryBytes      int64
-	CPUReplicas      int32 // how many replicas CPU is known of
-	MemoryReplicas   int32 // how many replicas memory is known of
+	CPUReplicas      int32 // for how many replicas the CPU usage is known
+	MemoryReplicas   int32 // for how many replicas the memory usage is known
 	ThrottledSeconds int32 // of wall time
 	ThrottlingKnown  bool  // if not, usage near the size is taken for a sign that CPU is at its limit
 	CacheKnown       bool  // the page cache was measured
@@ -167,7 +169,7 @@ type Slot struct {
 // Signal says that a replica was killed or refused requests for lack of memory.
 type Signal struct {
 	Time        time.Time
-	Kill        bool
+	Kill        bool  // an OOM kill; otherwise the program refused requests
 	MemoryBytes int64 // what the replica had: its limit, if that is known
 }
 
@@ -259,7 +261,7 @@ func completeSlots(slots []Slot, now time.Time) []Slot {
 // out too, as it may be a wrong measurement.
 func (h *History) CPU(since time.Time) []int64 {
 	use := make([]int64, 0, len(h.Since(since)))
-	above, lastAbove := 0, 0
+	implausible, lastImplausibleIndex := 0, 0
 	for run, slots := range h.slotRuns(completeSlots(h.Usage, h.Now)) {
 		if run.starting {
 			continue
@@ -271,14 +273,14 @@ func (h *History) CPU(since time.Time) []int64 {
 				continue
 			}
 			if slot.CPUMillis > run.mostCPU {
-				above++
-				lastAbove = len(use)
+				implausible++
+				lastImplausibleIndex = len(use)
 			}
 			use = append(use, slot.CPUMillis)
 		}
 	}
-	if above == 1 {
-		use = slices.Delete(use, lastAbove, lastAbove+1)
+	if implausible == 1 {
+		use = slices.Delete(use, lastImplausibleIndex, lastImplausibleIndex+1)
 	}
 	return use
 }
@@ -322,12 +324,13 @@ func (h *History) MeanReplicas() float64 {
 	if period >= day {
 		period = period.Truncate(day)
 	}
-	var seconds float64
+	// Go back through the sizes, and add up the replicas of each, weighted by how long it lasted within the period.
+	var replicaSeconds float64
 	hasRisen, hasFallen, end := false, false, h.Now
 	for i, change := range slices.Backward(h.Changes) {
 		begin := slices.MaxFunc([]time.Time{change.Time, h.Now.Add(-period)}, time.Time.Compare)
 		if begin.Before(end) {
-			seconds, end = seconds+float64(change.Size.Replicas)*end.Sub(begin).Seconds(), begin
+			replicaSeconds, end = replicaSeconds+float64(change.Size.Replicas)*end.Sub(begin).Seconds(), begin
 		}
 		if i == 0 || h.Now.Sub(change.Time) > Window {
 			break
@@ -338,5 +341,5 @@ func (h *History) MeanReplicas() float64 {
 	if !hasRisen || !hasFallen || period <= 0 {
 		return 0
 	}
-	return seconds / period.Seconds()
+	return replicaSeconds / period.Seconds()
 }

@@ -20,11 +20,11 @@ func (h Hours) Contain(t time.Time) bool {
 		return true
 	}
 	clock := timeOfDay(t)
-	today, yesterday := h.Days[t.Weekday()], h.Days[(t.Weekday()+6)%7]
+	beginsToday, beganYesterday := h.Days[t.Weekday()], h.Days[(t.Weekday()+6)%7]
 	if h.From < h.To {
-		return today && h.From <= clock && clock < h.To
+		return beginsToday && h.From <= clock && clock < h.To
 	}
-	return (today && h.From <= clock) || (yesterday && clock < h.To)
+	return (beginsToday && h.From <= clock) || (beganYesterday && clock < h.To)
 }
 
 // shifted returns when the hours take place if the last change of the clocks before t has skipped all of them. t is in h.Zone.
@@ -37,6 +37,7 @@ func (h Hours) shifted(t time.Time) (start, end time.Time, ok bool) {
 	_, offsetAfter := change.Zone()
 	skipped := time.Duration(offsetAfter-offsetBefore) * time.Second
 	firstSkipped := change.In(time.FixedZone("", offsetBefore)) // such as 02:00, which the clocks never show
+	// delay is how long after the first skipped minute the hours would begin. length runs from From to To, and is a day if they are equal.
 	delay, length := h.From-timeOfDay(firstSkipped), day-(h.From-h.To+day)%day
 	ok = h.Days[firstSkipped.Weekday()] && delay >= 0 && delay+length <= skipped
 	return change.Add(delay), change.Add(delay + length), ok
@@ -45,6 +46,7 @@ func (h Hours) shifted(t time.Time) (start, end time.Time, ok bool) {
 // next returns the first time from t on that lies within the hours. t is a full minute.
 func (h Hours) next(t time.Time) time.Time {
 	t = t.In(h.Zone)
+	// Weekly hours recur well within 15 days. The bound ends the loop if no day is set.
 	for end := t.Add(15 * day); t.Before(end) && !h.Contain(t); {
 		// Jump to the next time at which the clock shows From. Stop earlier where the clocks change, or where shifted hours begin.
 		next := t.Add(day - (timeOfDay(t)-h.From+day)%day)

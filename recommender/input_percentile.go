@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// pivotSampleSize is how many values the pivot is chosen from. So few values are also simply sorted.
+// pivotSampleSize is how many values the pivot is chosen from. A range with no more values than this is simply sorted.
 const pivotSampleSize = 16
 
 // Percentile returns the smallest of the values that the given share of them does not exceed, or 0 without values. For example, a share of
@@ -17,22 +17,24 @@ func Percentile(values []int64, share float64) int64 {
 		return 0
 	}
 	wanted := max(0, int(math.Ceil(share*float64(len(values))))-1)
+	// wanted is the index that the result would have in sorted order. Each round splits values[low:high] into the values below, equal to
+	// and above a pivot, and continues with the part that contains wanted.
 	for low, high := 0, len(values); ; {
 		if high-low <= pivotSampleSize {
 			slices.Sort(values[low:high])
 			return values[wanted]
 		}
 		pivot := estimatePivot(values[low:high], wanted-low)
-		equal := partition(values[low:high], pivot-1) + low // the first that is not below the pivot
-		if wanted < equal {
-			high = equal
+		firstEqual := partition(values[low:high], pivot-1) + low
+		if wanted < firstEqual {
+			high = firstEqual
 			continue
 		}
-		above := partition(values[equal:high], pivot) + equal
-		if wanted < above {
+		firstAbove := partition(values[firstEqual:high], pivot) + firstEqual
+		if wanted < firstAbove {
 			return pivot
 		}
-		low = above
+		low = firstAbove
 	}
 }
 
@@ -49,6 +51,8 @@ func estimatePivot(values []int64, index int) int64 {
 // partition moves the values up to the given one to the front, and returns how many there are.
 func partition(values []int64, most int64) int {
 	n := 0
+	// Every value is swapped to position n, but n moves on only if the value belongs to the front. values[n:i] are all above most, so
+	// swapping another such value among them does no harm.
 	for i, value := range values {
 		values[i] = values[n]
 		values[n] = value

@@ -31,7 +31,7 @@ type Pods struct {
 	Engine           string // the engine that the container seems to run, or ""
 	SettingIsDefault bool   // nothing in the container's spec configures the setting, so it is the engine's default
 	SettingInRequest bool   // the workload's operator refuses a memory request that is below the setting
-	StatedSetting    string // the workload's annotation; see [StatedSetting.Set]
+	StatedSetting    string // the setting as the workload's annotation states it, such as "2Gi", "50%" or "none"
 
 	SlowCPUResize  bool   // a change of CPU takes a restart or a new pod, or is applied by something that sets no limits
 	PinnedCores    bool   // the kubelet has given the container exclusive cores, which it would lose with a fractional request
@@ -49,13 +49,15 @@ type Pods struct {
 	UndersizedUntil time.Time // when the last such pod was raised or removed; zero if that is unknown
 
 	// Adopted is, for CPU and for memory, when a person last changed the pod template to the request that the running pods already had.
+	// That happens when somebody copies a size that was applied in place into the manifest.
 	Adopted [2]time.Time
 
 	PodLevelResources bool   // the pod has requests or limits as a whole
 	FailingInit       string // the name of an init container that keeps a pod from starting
 	InitKilled        bool   // that container was OOM-killed
-	FollowingInit     string // the names of the init containers that were declared with the container's size, and follow it
-	// Reserved is, for CPU and for memory, the request below which a pod would reserve no less.
+	FollowingInit     string // the init containers that were declared with the container's size and are resized with it; comma-separated
+	// Reserved is, for CPU and for memory, the request below which a scale-down frees nothing, because an init container makes the pod
+	// reserve that much anyway.
 	Reserved [2]Reservation
 
 	LowPriority     bool // their priority is negative, or may be
@@ -136,8 +138,8 @@ func placeholder(f *facts) (floors []Floor) {
 	return floors
 }
 
-// useWholeCores rounds the policy's step and bounds of CPU to whole cores, if the container has exclusive cores. A catalogue stays as it
-// is.
+// useWholeCores rounds the policy's step and bounds of CPU to whole cores, if the container has exclusive cores. A policy's list of fixed
+// sizes (its catalogue) stays as it is.
 func (f *facts) useWholeCores() {
 	if f.history.Pods.PinnedCores {
 		whole := *f.policy
@@ -149,7 +151,8 @@ func (f *facts) useWholeCores() {
 	}
 }
 
-// noteSideEffects adds remarks on what the recommended change means for the rest of the pod.
+// noteSideEffects adds remarks on what the recommended change means for the rest of the pod. It compares with lastingCPU, which is the
+// current CPU without what was added temporarily for a surge of load.
 func (d *draft) noteSideEffects() {
 	pods, limit := &d.history.Pods, d.RecommendedLimits.CPUMillis
 	if pods.PinnedCores && d.ruleSizes(size.CPU) && d.Recommended.CPUMillis > d.Need.CPUMillis {

@@ -8,6 +8,8 @@ import (
 
 // Policy says how a class of services is sized. A service is one container of a workload. The package policy builds a Policy from the
 // policy file and from the settings of the service's team. A field that is 0 or empty sets no limit.
+//
+// An agent is the program that applies sizes in the cluster. A request "follows the load" if it is resized often and in place.
 type Policy struct {
 	Name string
 	Rule Rule // computes what a service needs from its usage
@@ -17,7 +19,8 @@ type Policy struct {
 	Step          size.Size   // sizes are multiples of it
 	Catalogue     []size.Size // the only pairs of CPU and memory there are, smallest first
 	MemoryPerCore int64       // bytes; CPU and memory move together, in steps of CPU
-	// MemoryPerCoreRange is the least and the most memory for each core, in bytes. The resource that is too small for it is raised.
+	// MemoryPerCoreRange is the least and the most memory for each core, in bytes. If a size is outside that range, whichever of CPU and
+	// memory is too small is raised.
 	MemoryPerCoreRange [2]int64
 
 	MinChange  Directions[float64]       // smaller changes are not made; a share of the present size
@@ -25,20 +28,21 @@ type Policy struct {
 	CoolDown   Directions[time.Duration] // since the last change
 	LowerHours []Hours                   // when a service may be scaled down
 	Modes      Modes
-	Signals    SignalModes
+	Signals    SignalModes // which events, such as OOM kills, are acted on, and which are only observed
 	Disruption Disruption
 	PageCache  PageCacheMode
 
 	// MemorySetting is the memory that the container's program is configured to use, such as for its heap. It applies to services whose
 	// workload states no setting.
 	MemorySetting StatedSetting
-	// ForSidecar marks the policy of a container beside the main one. That the workload is stateful, and what its annotations say, does not
-	// apply to such a container.
+	// ForSidecar marks the policy of a container beside the main one. Such a container does not count as stateful when its workload is, and
+	// the workload's annotations do not apply to it.
 	ForSidecar bool
-	// UnnamedSidecar is the name of a sidecar for which nobody has written a policy. It is not scaled down where a limit would fall.
+	// UnnamedSidecar is the name of a sidecar for which nobody has written a policy. Such a sidecar is not scaled down if that would lower
+	// one of its limits.
 	UnnamedSidecar string
-	// MainFollowsLoad says that the rule of a sidecar's main container has Traits.FollowsLoad. The sidecar's routine changes then restart
-	// nothing either, as that would restart the main container too.
+	// MainFollowsLoad says that the rule of a sidecar's main container follows the load, and so restarts no pod. The sidecar's routine
+	// changes must then not restart the pod either.
 	MainFollowsLoad bool
 
 	// SurgeWindow is how long a service keeps the CPU that it got for a surge of load. 0 means an hour.
@@ -52,12 +56,13 @@ type Policy struct {
 	// the programs that report usage do.
 	NodeLabel string
 
-	Groups Groups // with templates, the service keeps its size and gets more replicas beside it
+	Groups Groups // if it lists any, the service keeps its size, and grows by separate groups of replicas beside it
 
 	Limits             LimitsMode
 	SetMissingRequests bool // give a container a request that it does not have, which may change its pod's QoS class
 
-	// SoftMax is true, by resource, where nobody chose Max. Such a maximum stops growth, but scales no larger service down.
+	// SoftMax is true, by resource (CPU, memory, replicas), where Max is only a default. Such a maximum stops growth, but scales no larger
+	// service down.
 	SoftMax [3]bool
 	// FineStep is a smaller step that replaces Step in three cases: for a request that follows the load, as that is cheap to change; for a
 	// request that grows but needs less than one Step; and for CPU that falls to only a few steps. It is 0 where somebody chose Step.
@@ -104,7 +109,7 @@ func (p *Policy) coupled() bool {
 	return p.MemoryPerCore > 0 || len(p.Catalogue) > 0
 }
 
-// relatesResources reports whether a change of CPU may change memory.
+// relatesResources reports whether a change of CPU may change memory. Unlike coupled, it includes a mere range of memory per core.
 func (p *Policy) relatesResources() bool { return p.coupled() || p.MemoryPerCoreRange != [2]int64{} }
 
 // movingWith returns a resource together with those that cannot change without it.

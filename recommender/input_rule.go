@@ -21,22 +21,23 @@ type Rule interface {
 // Traits are the settings of a rule that affect the other stages of Decide. A rule provides them through an optional method, Traits()
 // Traits.
 type Traits struct {
-	// MemoryWindow is for how long a peak of memory usage prevents a scale-down below it. 0 means Window. A longer time needs
-	// History.OlderUsage.
+	// MemoryWindow is for how long a peak of memory usage prevents a scale-down below it. 0 means Window, which is 8 days. A longer time
+	// needs History.OlderUsage.
 	MemoryWindow time.Duration
 	// FollowsLoad says that CPU is resized often and in place. Nothing is restarted, so CPU has no cool-down, warm-up or
 	// smallest change.
 	FollowsLoad bool
-	// MayFollowLoad says that the rule follows the load only for services for which History.FollowsLoad is true.
+	// MayFollowLoad says that the rule normally keeps the CPU request steady, but can follow the load. Decide chooses that for each
+	// service, and tells the rule through History.FollowsLoad.
 	MayFollowLoad bool
 	// RequestWindow, if it is not 0, lets the memory request cover only the peaks of this shorter time, while the limit covers those of the
-	// MemoryWindow. It applies only to a service whose limit stays up when its request falls: see History.LimitProtects. Such a request is
-	// resized often and in place, like CPU that follows the load.
+	// MemoryWindow. It applies only to a service whose limit stays up when its request falls, which History.LimitProtects reports. Such a
+	// request is resized often and in place, like CPU that follows the load.
 	RequestWindow time.Duration
 	// LimitHeadroom is how far such a limit is put above the peak of the MemoryWindow, as a share of it.
 	LimitHeadroom float64
-	// Burstable says that the owner wants the RequestWindow to apply whatever program the service runs, and vouches that the request is
-	// changed in place.
+	// Burstable says that the owner wants the RequestWindow to apply, and vouches that the request is changed in place. Without it, the
+	// RequestWindow is not used for programs such as databases, or those with a configured heap.
 	Burstable bool
 	// SizesReplicas says that the rule may ask for a number of replicas.
 	SizesReplicas bool
@@ -77,7 +78,8 @@ func (n *Need) Set(r size.Resource, amount int64, why string, values ...Value) {
 	step.Values = append(step.Values, values...)
 }
 
-// applyRule sets the need to what the rule asks for. A resource for which the rule gives no amount keeps its current one.
+// applyRule sets the need to what the rule asks for. A resource for which the rule gives no amount keeps its current one. The draft is the
+// decision while it is being computed.
 func (d *draft) applyRule() {
 	need := d.ruleNeed
 	d.Need, d.State = d.Current, StateNoData
@@ -89,6 +91,8 @@ func (d *draft) applyRule() {
 		}
 	}
 	d.askedByRule = d.Need
+	// Later stages append to the steps, which explain the calculation. So give each step about a resource at least one line, and remember
+	// the steps that have no amount: their text says which data the rule lacks.
 	for i := range d.Steps {
 		step := &d.Steps[i]
 		step.Lines, step.Values = slices.Clone(step.Lines), slices.Clip(step.Values) // Another draft may start from the same steps.

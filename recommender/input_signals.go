@@ -9,15 +9,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A signal is an event that shows a shortage, such as an OOM kill. A policy can have a kind of signal only observed, so that people can see
-// what Tidemark would do about it before they allow that. Decide then leaves those signals out of the history, and adds a reason such as
-// "the policy only observes OOM kills; otherwise the target would be ...".
+// A signal is an event that shows a shortage, such as an OOM kill. A policy can say that a kind of signal is only to be observed. People
+// can then see what Tidemark would do about such signals before they allow it to act. Decide then leaves those signals out of the history,
+// and adds a reason such as "the policy only observes OOM kills; otherwise the target would be ...".
 
 // SignalModes holds the mode of each kind of signal. A service is sized as if it had no signals of a kind that is ModeObserveOnly. With any
 // other mode they count.
 //
-// Kill covers OOM kills and evictions. Refusal covers requests that the service rejected for lack of memory. Pressure covers thrashing,
-// which is reading the same data from disk again and again. A service whose signals of CPU are only observed gets no temporary CPU.
+// Kill covers OOM kills and evictions. Refusal covers requests that the service rejected for lack of memory. NearLimit covers memory usage
+// that is about to reach the limit. Pressure covers thrashing, which is reading the same data from disk again and again. A service whose
+// signals of CPU are only observed gets no temporary CPU for a surge of load.
 type SignalModes struct{ Kill, Refusal, NearLimit, Pressure, CPU Mode }
 
 // split returns the history without the signals that are only observed, and the names of the kinds that it has left out.
@@ -25,6 +26,7 @@ func (m SignalModes) split(h *History) (enforced *History, observed []string) {
 	if !slices.Contains([]Mode{m.Kill, m.Refusal, m.NearLimit, m.Pressure, m.CPU}, ModeObserveOnly) {
 		return h, nil
 	}
+	// The history keeps the signals in three lists: Signals (kills and refusals), NearLimit, and Incidents (all other kinds).
 	rest := *h
 	for _, kind := range []struct {
 		name string
@@ -54,7 +56,8 @@ func drop[T any](list *[]T, matches func(T) bool) bool {
 	return len(*list) < before
 }
 
-// noteObserved adds a reason that says what the observed kinds of signals would change. ifEnforced is the decision in which they count.
+// noteObserved adds a reason that says what the observed kinds of signals would change. ifEnforced is the decision in which they count. The
+// target is the size to apply now, and the recommendation is the size that the service should have once nothing holds it back.
 func (d *Decision) noteObserved(kinds []string, ifEnforced Decision) {
 	var effect string
 	switch {

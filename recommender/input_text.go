@@ -73,6 +73,7 @@ func Date(t time.Time) string {
 // DescribeWindow formats the length of a window that ends now: "8 days", "36 hours", "40 minutes". If the service's usage begins later than
 // the window, it gives only the time since then.
 func (h *History) DescribeWindow(window time.Duration) string {
+	// Usage comes in slots of ten minutes, so it may begin that much after the window does and still cover it. Window is 8 days.
 	precision := SlotLength
 	if window > Window { // Of older days, only the daily peaks are known.
 		precision = 24 * time.Hour

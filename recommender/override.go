@@ -15,10 +15,13 @@ import (
 //   - a minimum that the service's team has set (override_teamminimum.go)
 //
 // A change that follows an override does not wait for a cool-down. It also says nothing about what the service needs, so it starts no
-// cool-down, and it is not taken for the repair of a failed scale-down.
+// cool-down, and such a raise is not mistaken for a sign that an earlier scale-down went too far.
 //
 // This file has what the three kinds share. override_revert.go restores the earlier size when an override ends, and override_manifest.go
 // says what overrides mean for manifests and reports.
+//
+// A floor is the least that the service should have for one cause, and a guardrail is a check that can hold a change back. An exact pin
+// sets the size, whereas a pin with AtLeast is only a floor.
 
 // overrideLookahead is how long before the start of an override a scale-down is held back, if the override would undo it.
 const overrideLookahead = time.Hour
@@ -66,6 +69,7 @@ func minHours(f *facts) (floors []Floor) {
 // expireAtNextOverride lets the decision expire when the next pin or minimum begins, so that the service is evaluated again then.
 func (d *Decision) expireAtNextOverride(p *Policy, h *History) {
 	for _, pin := range h.Pins {
+		// A pin that was released before its start is never in force.
 		if pin.Start.After(h.Now) && pin.isInForce(pin.Start) {
 			d.expireAt(pin.Start)
 		}
@@ -117,6 +121,7 @@ func (f *facts) nextOverrideAbove(r size.Resource, amount int64) time.Time {
 
 // overrideAmount returns the highest amount of a resource that the pins and minimums in force ask for, or 0.
 func (f *facts) overrideAmount(r size.Resource) int64 {
+	// A team's minimum with a typo is missing from the policy, but the amount that it has given the service still counts.
 	amount := f.doubtfulTeamMinimum(r)
 	for _, floor := range slices.Concat(pinned(f), minHours(f), teamMinimum(f)) {
 		if floor.Resource == r {
@@ -126,8 +131,8 @@ func (f *facts) overrideAmount(r size.Resource) int64 {
 	return amount
 }
 
-// overridesReplicas reports whether a pin or a minimum decides the replicas, now or at other hours. That includes one that has ended, as
-// long as the service still has its replicas.
+// overridesReplicas reports whether a pin or a minimum decides the replicas, now or at other hours. That includes an override that has
+// ended, as long as the service still has the number of replicas that it set (overridePeriods).
 func (f *facts) overridesReplicas() bool {
 	if f.pins[size.Replicas] != nil || f.overridePeriods[size.Replicas] != nil {
 		return true

@@ -13,6 +13,9 @@ import (
 // A recommendation is for the present minute, but a manifest in Git and a report stay valid for much longer. Suppose that a service needs 2
 // GiB, and that its policy has a minimum of 6 GiB from 8:00 to 14:00. A manifest that is exported at night must still have 6 GiB, and a
 // report should count the mean of 3 GiB at any hour. A pin that ends on Monday belongs in neither. This file computes those sizes.
+//
+// A pin is a size that a person has chosen, and an override is a pin or a minimum. Temporary CPU is added for a surge of load and then
+// given back, and lasting CPU is the rest.
 
 // OverrideSizes are the sizes for manifests and reports of a service that has minimums for certain hours, or a pin that ends. They do not
 // depend on the time of day, and they have no temporary CPU.
@@ -28,15 +31,17 @@ type OverrideSizes struct {
 // setOverrideSizes fills in the OverrideSizes of a decision. It takes the effects of the overrides out of the history, and then decides twice
 // more: without the minimums for certain hours, and with all of them in force.
 func (d *Decision) setOverrideSizes(p *Policy, h *History) {
-	ends := func(pin Pin) bool { return !pin.End.IsZero() }
-	hasEndingPin := slices.ContainsFunc(h.Pins, func(pin Pin) bool { return ends(pin) && pin.isInForce(h.Now) })
+	hasEnd := func(pin Pin) bool { return !pin.End.IsZero() }
+	hasEndingPin := slices.ContainsFunc(h.Pins, func(pin Pin) bool { return hasEnd(pin) && pin.isInForce(h.Now) })
 	if len(p.MinHours) == 0 && !hasEndingPin {
 		return
 	}
 	f := newFacts(p, *h)
+	// A period is the time for which overrides have set a resource, with the amount from before them. Collect the periods to take out: all
+	// whose earlier amount would still be safe, except under a pin without an end, which does belong in a manifest.
 	var periods []*overridePeriod
 	for r, period := range f.overridePeriods {
-		isPinnedWithoutEnd := f.pins[r] != nil && !ends(*f.pins[r])
+		isPinnedWithoutEnd := f.pins[r] != nil && !hasEnd(*f.pins[r])
 		if period == nil || isPinnedWithoutEnd {
 			continue
 		}
@@ -50,8 +55,9 @@ func (d *Decision) setOverrideSizes(p *Policy, h *History) {
 		}
 	}
 	usual := f.historyWithout(h, periods)
-	usual.Pins = slices.DeleteFunc(slices.Clone(h.Pins), ends)
+	usual.Pins = slices.DeleteFunc(slices.Clone(h.Pins), hasEnd)
 
+	// lowest is the decision for hours without any minimum, and highest the one with all minimums in force.
 	lowest := allStages.decideFromFacts(newFacts(p.withoutMinHours(), *usual))
 	highest := lowest
 	if len(p.MinHours) > 0 {
@@ -63,7 +69,7 @@ func (d *Decision) setOverrideSizes(p *Policy, h *History) {
 	if h.followsMinimums() {
 		d.Overrides.MeanCurrent = f.meanOverWeek(current)
 	}
-	if now, _ := d.manifestSize(); now != d.Overrides.Manifest {
+	if sizeAtThisHour, _ := d.manifestSize(); sizeAtThisHour != d.Overrides.Manifest {
 		d.Reasons = append(d.Reasons, Reason{reason.ManifestSize, "an export keeps the policy's minimum for other hours and leaves out a pin that ends, so it has " +
 			Amount(size.CPU, d.Overrides.Manifest.CPUMillis) + " and " + Amount(size.Memory, d.Overrides.Manifest.MemoryBytes)})
 	}
@@ -89,7 +95,8 @@ func (d *Decision) lastingSizes() (current, recommended size.Size) {
 }
 
 // manifestSize returns the size that this decision allows in a manifest: the recommended size without temporary CPU, cut to the largest
-// change that the policy allows at once. A resource whose change is withheld, or that has no recommendation, keeps its current amount.
+// change that the policy allows at once. A resource keeps its current amount if it has no recommendation, or if its change is withheld: the
+// policy forbids it, or the data are in doubt.
 func (d *Decision) manifestSize() (size.Size, size.Limits) {
 	current, requests := d.lastingSizes()
 	currentLimits, limits := d.CurrentLimits, d.RecommendedLimits
@@ -99,6 +106,7 @@ func (d *Decision) manifestSize() (size.Size, size.Limits) {
 	if d.Partial != (size.Size{}) {
 		requests, limits = d.Partial, d.PartialLimits
 	}
+	// Change serves here only to pair the requests with their limits.
 	kept := Change{Size: current, Limits: currentLimits}
 	manifest := Change{Size: requests, Limits: limits}
 	for _, r := range size.Resources {

@@ -13,6 +13,9 @@ import (
 // So a pin, and the revert to the earlier size when it ends, may do all that Policy.Central allows, which is the policy without the team's
 // settings. Where the team allows more than that policy, the team's setting still counts, because many services are only sized because
 // their team has turned that on.
+//
+// A pin is a size that a person has chosen. A pin with AtLeast is only a floor (a lower bound). A policy couples CPU and memory if it
+// allows only certain pairs of them, and movingWith then returns both for either one.
 
 // forPins returns the policy without those bounds and fixed sizes of the team that conflict with the pins in force.
 func (p *Policy) forPins(h *History) *Policy {
@@ -37,6 +40,7 @@ func (p *Policy) forPin(pin *Pin, r size.Resource) *Policy {
 		widened.MemoryPerCore, widened.MemoryPerCoreRange = central.MemoryPerCore, central.MemoryPerCoreRange
 		widened.SetMissingRequests = p.SetMissingRequests || central.SetMissingRequests
 	}
+	// With coupled resources, even a pin below its own maximum may take the other resource above the team's maximum.
 	mayExceedMax := pin.Size.Get(r) > p.bounds().high.Get(r) || widened.coupled()
 	for _, moving := range widened.movingWith(r) {
 		widened.Step.Set(moving, central.Step.Get(moving))
@@ -72,6 +76,7 @@ func (f *facts) overrulesTeam(r size.Resource) bool {
 	}
 	return slices.ContainsFunc(f.policy.movingWith(r), func(r size.Resource) bool {
 		if f.isReverting(r) {
+			// The revert must be that of a pin, and not that of the team's own minimum.
 			return f.overridePeriods[r].isPinned && !f.hasTeamMinimumEnded(r)
 		}
 		return f.pins[r] != nil
@@ -89,8 +94,9 @@ func (d *draft) changeOverrulesTeam(r size.Resource) bool {
 	})
 }
 
-// modesInForce returns the modes that agents are told. Where a pin overrules the team, the central policy's mode applies if it allows more.
-// Under a team's mode off, agents would otherwise give new pods the size in the manifest instead of the pinned one.
+// modesInForce returns the modes, such as enforce or off, that are published to the agents, which apply sizes in the cluster. Where a pin
+// overrules the team, the central policy's mode applies if it allows more. Under a team's mode off, agents would otherwise give new pods
+// the size in the manifest instead of the pinned one.
 func (f *facts) modesInForce() Modes {
 	var modes [3]Mode
 	for _, r := range size.Resources {
@@ -100,8 +106,8 @@ func (f *facts) modesInForce() Modes {
 		}
 		central := f.policy.Central.Modes.Of(r)
 		if central == ModeObserveOnly {
-			// This mode would not apply the pin either. Its only effect would be that a team's mode off no longer returns the pods to
-			// the size in the manifest.
+			// Observe-only would not apply the pin either. And under the team's mode off, pods return to the size in the manifest, which
+			// replacing that mode would stop for nothing.
 			continue
 		}
 		if central.allowsMoreThan(modes[r]) {
@@ -123,8 +129,9 @@ func (d *draft) resizesForPin() bool {
 	})
 }
 
-// disruptionForPin returns the disruption that a change may cause if it is for a pin that overrules the team. The argument is the
-// disruption that any other change may cause. The central policy's disruption applies where it allows more.
+// disruptionForPin returns the disruption (no restart, a rolling restart, or any restart) that a change may cause if it is for a pin that
+// overrules the team. The argument is the disruption that any other change may cause. The central policy's disruption applies where it
+// allows more.
 func (p *Policy) disruptionForPin(allowed Disruption) Disruption {
 	switch central := p.Central; {
 	case central.Traits().FollowsLoad: // A rule that follows the load allows no restart, not even for a pin.

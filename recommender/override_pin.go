@@ -17,6 +17,9 @@ import (
 //
 // The recommender makes pins of its own too. When a pin or a minimum has ended, a "revert" pin takes the service back to its earlier size
 // (override_revert.go).
+//
+// The rule computes a need from the usage, and a floor is the least that the service should have for one cause. A hold is a floor that only
+// forbids a scale-down. A rescue is an urgent raise, such as after an OOM kill. Pins and minimums together are overrides.
 
 // Pin is a size that a person has given a service for some time. For each resource, the pin in force that began last decides.
 type Pin struct {
@@ -30,8 +33,8 @@ type Pin struct {
 	Forced time.Time
 
 	Author, Reason string
-	// Restores says that the pin permanently undoes a change that Tidemark has made. An amount that it adds counts as raised by hand, also
-	// after the pin is released.
+	// Restores says that the pin permanently undoes a change that Tidemark has made. An amount that it adds counts as a person's choice of
+	// size, also after the pin is released.
 	Restores bool
 	// KeepsRaisesFrom is the time after which a raise by a person stays in place, although it exceeds the pin. Zero stands for Start.
 	KeepsRaisesFrom time.Time
@@ -114,7 +117,8 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 	if pin.AtLeast {
 		return amount
 	}
-	var raised int64
+	var raised int64 // the amount of the latest raise that has to stay, lowered by any scale-down after it
+	// The loop below goes through the changes since the pin began, without the CPU that was added temporarily for a surge of load.
 	rounded := f.policy.roundUp(r, amount)
 	// A rescue counts only if it came after the service had got down to the pinned amount.
 	hasReachedPin := h.changeAt(pin.Start).Size.Get(r) <= rounded
@@ -204,7 +208,8 @@ func capToPins(d *draft) {
 }
 
 // withoutOverruled removes the floors that an exact pin overrules, and lowers those that it overrules in part. The floors of overrides, of
-// rescues of memory and of what the policy demands stay as they are. It reuses the slice.
+// rescues of memory and of what the policy demands stay as they are. It reuses the slice. In the switch, a case without "continue" keeps
+// the floor.
 func (f *facts) withoutOverruled(floors []Floor) []Floor {
 	kept := floors[:0]
 	for _, floor := range floors {
@@ -212,8 +217,8 @@ func (f *facts) withoutOverruled(floors []Floor) []Floor {
 		isRescue := floor.Resource == size.Memory && floor.Urgent
 		switch {
 		case pin == nil, reason.IsOverride(code):
-		// A revert has already been checked against the floors that the service would have with its earlier size.
 		case pin.isRevert:
+			// A revert has already been checked against the floors that the service would have with its earlier size.
 			continue
 		case isRescue && reason.IsOutOfMemory(code):
 		case code == reason.NeedsRestart: // The policy forbids the restart that a scale-down needs.
@@ -232,6 +237,7 @@ func (f *facts) withoutOverruled(floors []Floor) []Floor {
 // memoryWithoutPin returns the memory request without what a pin has added. If the service has run short of memory even with the added
 // amount, it needs that amount, and the result is the whole request.
 func (f *facts) memoryWithoutPin() int64 {
+	// The period is the time since overrides began to set the memory. It knows the request from before, and what a team's minimum gave.
 	current, period := f.history.Current.MemoryBytes, f.overridePeriods[size.Memory]
 	if period == nil || !period.isPinned || f.history.hadMemoryIncident(period) {
 		return current
@@ -270,6 +276,7 @@ func (f *facts) objectsToPin(pin *Pin, floor Floor) bool {
 
 // pinnedCapacity returns the limit that a service would get under a pin, or the pinned request if it has no limit.
 func (f *facts) pinnedCapacity(pin *Pin, r size.Resource) int64 {
+	// Compute the limits as a decision would, if this pin were in force for CPU and memory.
 	pinned := &facts{policy: f.policy, history: f.history, pins: [3]*Pin{pin, pin}}
 	return cmp.Or(newDraft(pinned).limitsFor(withAmounts(f.history.Current, pin.Size)).Get(r), pin.Size.Get(r))
 }
@@ -289,9 +296,11 @@ func (f *facts) limitObjectingFloor(floor Floor) Floor {
 	return floor
 }
 
-// withPinnedAmounts returns s with the pinned amount of each pinned resource. The caller passes the result on as the size that needs no
-// rounding to the policy's steps. If a floor keeps a resource above its pin, its amount in s stays, because that must not be rounded
-// either.
+// withPinnedAmounts returns s with the pinned amount of each pinned resource.
+//
+// Policy.fit rounds a need to the policy's steps, but accepts the current size as it is. The caller passes the result as that size, so that
+// a pin of 1100Mi is not rounded up. If a floor keeps a resource above its pin, the amount in s stays, because that amount must not be
+// rounded either.
 func (d *draft) withPinnedAmounts(s size.Size) size.Size {
 	for _, r := range size.Resources {
 		needsWholeCores := r == size.CPU && d.history.Pods.PinnedCores
@@ -349,6 +358,7 @@ func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
 		needs = append(needs, fmt.Sprintf("it has %s, so %s is unlikely: millicores are written like 500m",
 			Amount(size.CPU, h.Current.CPUMillis), Amount(size.CPU, cpu)))
 	}
+	// Find the floors that the service would have without any pin, and without the signals that the policy only observes.
 	enforced, _ := policy.Signals.split(h)
 	unpinned := *enforced
 	unpinned.Pins = nil
@@ -361,10 +371,10 @@ func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
 		switch {
 		case f.objectsToPin(&p, floor):
 			objecting = append(objecting, f.withoutPinnedCache(floor))
-		case !isDoubt, amount == 0:
+		case !isDoubt, amount == 0: // The floor is no reason for a warning, or the pin leaves this resource alone.
 		case holdsWithoutEnd && amount > h.Current.Get(r):
 			doubts = append(doubts, fmt.Sprintf("after the pin, Tidemark would not scale %s down again if it has used the extra: %s", r, floor.Cause.Message))
-		case p.AtLeast, reason.IsChoice(floor.Cause.Code):
+		case p.AtLeast, reason.IsChoice(floor.Cause.Code): // The pin scales nothing down, or the floor is only somebody's choice.
 		case amount < floor.Amount:
 			doubts = append(doubts, fmt.Sprintf("Tidemark itself would not scale %s down: %s", r, floor.Cause.Message))
 		}

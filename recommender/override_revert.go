@@ -19,6 +19,10 @@ import (
 // way.
 //
 // After a revert, an unused override is erased from the copy of the history that decisions read, as if it had never happened.
+//
+// A pin is a size that a person has chosen, and a revert is carried out as a pin that the recommender makes itself. A slot is ten minutes
+// of usage. Capacity is the limit, or else the request. A setting is the configured heap or cache of the engine, the program in the
+// container.
 
 // cacheNoise is the factor by which resident memory plus page cache may exceed its earlier level before the extra counts as used.
 const cacheNoise = 1.05
@@ -43,7 +47,7 @@ func (period *overridePeriod) add(s resourceChange) {
 	switch s.cause() {
 	case reason.TeamMinimum:
 		period.byTeam, period.isPinned = s.to, false
-	case reason.PlanEnded, reason.RolledBack:
+	case reason.PlanEnded, reason.RolledBack: // The step is a revert, or a part of one.
 		if s.to.Request < period.byTeam.Request {
 			period.byTeam = s.to
 		}
@@ -64,7 +68,7 @@ func (f *facts) findOverridePeriods() {
 			case open == nil && step.author() == AuthorOverride && step.cause() != reason.RolledBack: // A rollback only ends a period.
 				open = &overridePeriod{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
 				open.abandoned = f.abandonedRaise(step)
-			case open == nil:
+			case open == nil: // an ordinary change outside any period
 			case step.author() == AuthorPerson && step.raisesOnlyLimit():
 				open.before.Limit, open.hasNewLimit = step.to.Limit, true // The request is still that of the override.
 			case !open.continuesWith(step):
@@ -73,7 +77,7 @@ func (f *facts) findOverridePeriods() {
 				// `tidemark undo` has overruled a team's minimum with a pin. The period is not erased, because a second undo would then
 				// miss the raise for that minimum, and go back to an even earlier size.
 				open = nil
-			case step.to == open.before:
+			case step.to == open.before: // The resource is back at its earlier amount.
 				open.after, open.end = step.index, step.change.Time
 				ended, open = append(ended, open), nil
 			}
@@ -88,7 +92,7 @@ func (f *facts) findOverridePeriods() {
 			case period.hasNewLimit, f.hasUsedExtra(period): // The period has had an effect that outlasts it.
 			default:
 				period.erase(h.Changes)
-				period.erase(h.lasting)
+				period.erase(h.lasting) // the copy of the changes that leaves out temporary CPU
 			}
 		}
 	}
@@ -101,6 +105,7 @@ func (s resourceChange) raisesOnlyLimit() bool {
 // continuesWith reports whether a step belongs to the period. After any other step, the amount no longer comes from an override, so there
 // is nothing left to revert.
 func (period *overridePeriod) continuesWith(s resourceChange) bool {
+	// AuthorTemplate means that new pods fell back to the size in their template, which nobody chose.
 	if s.author() == AuthorOverride || s.author() == AuthorTemplate {
 		return true
 	}
@@ -118,7 +123,8 @@ func (period *overridePeriod) continuesWith(s resourceChange) bool {
 	return low < s.to.Request && s.to.Request < high
 }
 
-// erase rewrites the changes of the period, so that the resource seems to have had its earlier amount throughout.
+// erase rewrites the changes of the period, so that the resource seems to have had its earlier amount throughout. It skips a change in
+// which the service had no size at all.
 func (period *overridePeriod) erase(changes []Change) {
 	for i := period.first; i < period.after; i++ {
 		if change := &changes[i]; change.amount(period.resource) != (follow.Amount{}) {
@@ -174,6 +180,7 @@ func (period *overridePeriod) isMeasured(h *History) bool {
 	for _, slot := range period.slotsOf(h) {
 		measured += int(min(1, slot.replicas(period.resource)))
 	}
+	// Usage is kept for only 8 days (Window), so no more than that is expected of a longer period.
 	return 2*(measured+lag) >= int(min(period.end.Sub(period.begin), Window)/SlotLength)
 }
 
@@ -230,8 +237,10 @@ func (h *History) hasUsedCPU(period *overridePeriod, slots []Slot) bool {
 	return wasThrottled || period.usageExceeds(slots, func(s *Slot) int64 { return s.CPUMillis })
 }
 
-// hasStartedSince reports whether a replica has started after a time. A start in the same slot as that time is recognized only 20 minutes
-// later, because until then the usage looks the same as after a start just before that time.
+// hasStartedSince reports whether a replica has started after a time.
+//
+// A slot is marked as starting while a replica is less than 30 minutes old. So a mark soon after that time may come from an earlier start.
+// It proves a new start only if it is more than 20 minutes later, or if the slot before it has no mark.
 func (h *History) hasStartedSince(since time.Time) bool {
 	if slices.ContainsFunc(h.Starts, func(slot time.Time) bool { return slot.Sub(since) > StartTime-SlotLength }) {
 		return true
@@ -251,20 +260,20 @@ func (h *History) hasStartedSince(since time.Time) bool {
 // The argument original is the history that the facts were made from. The function decide is called with a history without the ended
 // overrides, to learn which size the service would have by now if they had never happened.
 func (f *facts) revertEndedOverrides(original *History, decide func(*History) Decision) {
-	var over []*overridePeriod
+	var ended []*overridePeriod
 	for _, period := range f.overridePeriods {
 		if period != nil && f.isOver(period) && f.mayRevert(period) {
-			over = append(over, period)
+			ended = append(ended, period)
 		}
 	}
-	if len(over) == 0 {
+	if len(ended) == 0 {
 		return
 	}
-	without := f.historyWithout(original, over)
+	without := f.historyWithout(original, ended)
 	without.Pins = nil
 	wanted := decide(without).Target
 	var goesBack [3]bool
-	for _, period := range over {
+	for _, period := range ended {
 		r, current := period.resource, f.history.Current.Get(period.resource)
 		wouldHaveGrown := current > period.before.Request && wanted.Get(r) > period.before.Request
 		wouldHaveShrunk := current < period.before.Request && wanted.Get(r) < period.before.Request
@@ -275,13 +284,14 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 		}
 	}
 	keepsOverride := func(r size.Resource) bool { return f.overridePeriods[r] != nil && !goesBack[r] }
-	for _, period := range over {
+	for _, period := range ended {
 		// If the policy couples CPU and memory, either both are reverted or neither is.
 		if r := period.resource; !slices.ContainsFunc(f.policy.movingWith(r), keepsOverride) {
 			revert := f.newRevertPin(period, f.overrideAmount(r))
 			// A service that had too little under a pin may need even more than before, so its revert is only a floor.
 			revert.AtLeast = f.hasUsedExtra(period)
 			revert.mayNeedRestart = period.abandoned != nil
+			// Any pin that is still in force is only a lower bound, and the revert keeps it as floorPin.
 			revert.floorPin, f.pins[r] = f.pins[r], revert
 		}
 	}
@@ -317,7 +327,8 @@ func (f *facts) mayRevert(period *overridePeriod) bool {
 	// restarts sooner or later, so there a start counts only if the engine's setting may follow the memory limit.
 	startMatters := !f.hasTeamMinimumEnded(period.resource) || f.settingMayFollow()
 	if period.abandoned != nil {
-		// A rollback always starts replicas with the extra. Those that may rely on it keep it until they restart: see Pin.mayNeedRestart.
+		// A rollback always starts replicas with the extra. The revert is made anyway, but replicas that may rely on the extra keep it
+		// until they restart.
 		startMatters = false
 	}
 	if hasMoreMemory && startMatters && h.hasStartedSince(period.begin) {
@@ -330,15 +341,15 @@ func (f *facts) mayRevert(period *overridePeriod) bool {
 		return false
 	}
 	if h.Current.Get(period.resource) > period.before.Request && !period.isMeasured(h) {
-		return false
+		return false // Too little usage is known to tell whether the service has used the extra.
 	}
 	return period.before.Request > 0 && !f.hasUsedExtra(period)
 }
 
 // hasTakenAway reports whether the service has less now than before the period, as after a pin to a smaller size.
 func (period *overridePeriod) hasTakenAway(h *History) bool {
-	now := Change{Size: h.Current, Limits: h.Limits}
-	current := now.amount(period.resource)
+	present := Change{Size: h.Current, Limits: h.Limits}
+	current := present.amount(period.resource)
 	return current.Request < period.before.Request && !current.Exceeds(period.before)
 }
 

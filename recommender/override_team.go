@@ -9,13 +9,15 @@ import (
 )
 
 // The team that owns a service can adapt its policy with annotations, such as tidemark.dev/min-memory. Package policy applies those
-// settings, and keeps the policy without them in Policy.Central. This file has what is left to the decision: it is cautious while a setting
-// is wrong, and its messages say whether a bound or a mode comes from the team or from the policy file.
+// settings, and keeps the policy without them in Policy.Central. This file has the two things that a decision still has to do about them.
+// It holds back scale-downs and restarts while a setting is wrong. And its messages say whether a bound or a mode comes from the team or
+// from the policy file.
 
 // policyDoubt returns the first of the policy's remarks that says that the policy may not be the intended one, such as TEAM_SETTING_INVALID
 // for a misspelled annotation. It returns the zero value if there is none.
 func (p *Policy) policyDoubt() Reason {
 	for _, remark := range p.Remarks {
+		// The codes that make a change wait are those that report a mistake. Other remarks only inform.
 		if reason.IsWait(remark.Code) {
 			return remark
 		}
@@ -43,9 +45,13 @@ func (d *Decision) addRemarks(p *Policy) {
 
 // decideDisruption decides whether applying the target may restart replicas. It forbids restarts for a service whose requests are changed
 // often and in place. It also forbids them while a setting of the team is wrong, because that setting may be the one that was meant to
-// forbid them. A rescue is exempt from both rules, and a pin that overrules the team gets what the central policy allows.
+// forbid them. A rescue (an urgent raise, such as after an OOM kill) is exempt from both rules. A pin (a size that a person has chosen)
+// overrules the team, and gets what the central policy allows.
+//
+// d.Disruption is what this change may cause, and d.PolicyDisruption is what the policy allows in general, such as for a move to another
+// node.
 func (d *draft) decideDisruption() {
-	// An earlier stage has forbidden restarts for this particular change, and a pin does not lift that.
+	// If the two differ, an earlier stage has forbidden restarts for this particular change, and a pin does not lift that.
 	needsInPlace := d.Disruption != d.PolicyDisruption
 	if (d.changesInPlace() || d.onlyFollowsUsage()) && !d.IsRescue() {
 		d.Disruption = DisruptionNone
@@ -58,7 +64,8 @@ func (d *draft) decideDisruption() {
 	}
 }
 
-// isTeamsMax reports whether the service would have a higher maximum without its team.
+// isTeamsMax reports whether the service would have a higher maximum without its team. A soft maximum is only a default, so it is never the
+// team's.
 func (p *Policy) isTeamsMax(r size.Resource) bool {
 	return p.Central != nil && !p.SoftMax[r] && p.bounds().high.Get(r) < p.Central.bounds().high.Get(r)
 }
@@ -104,7 +111,7 @@ func (p *Policy) describeMode(r size.Resource) string {
 	switch {
 	case p.Central == nil, p.Central.Modes.Of(r) == mode:
 		return "the policy's mode is " + text
-	case mode.allowsMoreThan(p.Central.Modes.Of(r)): // The platform may have cut the mode that the team has set.
+	case mode.allowsMoreThan(p.Central.Modes.Of(r)): // The policy file may allow less than the team has asked for.
 		return "its team's settings give it the mode " + text
 	default:
 		return "its team has set the mode to " + text

@@ -21,6 +21,9 @@ import (
 // This file turns the recommendation for one container into an item of a Sizing's status. A Sizing is the custom resource that shows a team
 // what Tidemark recommends for one workload. The amounts of a recommendation differ a little at every evaluation, so the file also decides
 // which differences are worth an immediate write to the API server (see differsNoticeably).
+//
+// Temporary CPU is extra CPU that a container gets for a surge of load, and that is taken back afterwards. A rescue is an urgent scale-up,
+// such as after an OOM kill.
 
 var modeNames = map[tidemarkv1.Mode]string{
 	tidemarkv1.Mode_MODE_ENFORCE: "enforce", tidemarkv1.Mode_MODE_UP_ONLY: "up-only",
@@ -38,7 +41,7 @@ type containerStatus struct {
 	Mode          perResource `json:"mode,omitzero"`
 	Current       resources   `json:"current,omitzero"`
 	Recommended   resources   `json:"recommended,omitzero"`
-	Estimate      resources   `json:"estimate,omitzero"`
+	Estimate      resources   `json:"estimate,omitzero"` // a size that is shown but not applied, as for a new workload
 	LastChange    lastChange  `json:"lastChange,omitzero"`
 	Advice        []advice    `json:"advice,omitempty"`
 }
@@ -71,21 +74,22 @@ type container struct {
 
 	workload        *tidemarkv1.Workload
 	killedAt        int64  // the highest memory limit at which a replica was OOM-killed, in bytes, or 0
-	settings        string // what its team has set; only used to notice a change
+	settings        string // the team's own Tidemark settings as text; only used to notice a change
 	isSidecar       bool
-	isUrgent        bool // it urgently needs more of a resource; see isUrgent
-	hasTemporaryCPU bool // it has extra CPU for a surge of load, or its CPU request follows the load
+	isUrgent        bool // the container needs a rescue
+	hasTemporaryCPU bool // also true if the CPU request is resized all the time to follow the load
 	followsUsage    bool // a request changes every day or more often
-	isInRoutineStep bool // its summary is about one of the many steps by which a request or temporary CPU follows the load
+	isInRoutineStep bool // State and Message are only about one of the frequent small resizes that follow the load
 }
 
 // newContainer converts a recommendation. It leaves out the values that change all the time: temporary CPU, and replicas that Tidemark does
 // not size, such as those of a HorizontalPodAutoscaler.
 func newContainer(whole *tidemarkv1.Recommendation) *container {
+	// r is the recommendation as it would be without temporary CPU.
 	r, summary := model.Lasting(whole), whole.GetSummary()
 	recommended := newResources(r.GetRecommended(), r.GetRecommendedLimits())
-	// The recommended memory request follows the usage of the last day. Teams paste the amount into their manifests, where it stays for
-	// weeks, so they are shown the request that is safe for that long.
+	// ManifestMemoryBytes is set if the recommended memory request covers only the usage of the last day. Teams paste the amount into their
+	// manifests, where it stays for weeks, so they are shown the higher request that is safe for that long.
 	if r.GetManifestMemoryBytes() > 0 {
 		recommended.Requests.Memory = size.FormatMemory(model.LastingMemory(r, r.GetRecommended().GetMemoryBytes(), r.GetRecommendedLimits().GetMemoryBytes()))
 	}
@@ -103,6 +107,7 @@ func newContainer(whole *tidemarkv1.Recommendation) *container {
 		followsUsage:    model.HasReason(r, reason.FollowsUsage) || model.HasReason(r, reason.FollowsLoad),
 	}
 	_, c.isSidecar = model.MainService(r.GetService(), r.GetWorkload())
+	// A DaemonSet can be sized separately for each node pool. The same container then appears once per pool, as "name@pool".
 	if model.IsPool(r.GetLabels()) {
 		c.Name = model.PoolService(c.Name, r.GetLabels()[labelname.NodePool])
 	}
@@ -180,6 +185,7 @@ func (c *container) differsNoticeably(shown containerStatus) bool {
 		return true
 	case !c.Recommended.isNear(shown.Recommended), !c.Estimate.isNear(shown.Estimate):
 		return true
+	// The cases above compare sizes and settings. Those below compare the state and its message, which change with each small resize.
 	case c.isInRoutineStep:
 		return false
 	case c.State != shown.State:
@@ -200,7 +206,8 @@ func hasSameWords(a, b string) bool {
 	return amountInText.ReplaceAllString(a, "") == amountInText.ReplaceAllString(b, "")
 }
 
-// hasOnlyDrifted reports whether the current size differs from what is shown by no more than small routine changes.
+// hasOnlyDrifted reports whether the current size differs from what is shown only by the small, frequent resizes of a request that follows
+// the usage.
 func (c *container) hasOnlyDrifted(shown containerStatus) bool {
 	return c.followsUsage && c.LastChange == shown.LastChange && c.Current.isNear(shown.Current)
 }
@@ -210,8 +217,8 @@ func (r resources) isNear(other resources) bool {
 }
 
 func (p perResource) isNear(other perResource) bool {
-	const cores, bytes = 0.01, 16 << 20
-	return isNear(p.CPU, other.CPU, cores) && isNear(p.Memory, other.Memory, bytes)
+	const negligibleCores, negligibleBytes = 0.01, 16 << 20
+	return isNear(p.CPU, other.CPU, negligibleCores) && isNear(p.Memory, other.Memory, negligibleBytes)
 }
 
 // isNear reports whether two quantities differ by at most a tenth, or by an amount that is negligible at any size.
@@ -238,6 +245,7 @@ func (c *container) attentionRank() int {
 	case c.State == sentence.Resizing:
 		return 1
 	case c.Reason == reason.SizedElsewhere:
+		// A DaemonSet has items for all its pods and for each node pool. This item is not the one that sizes the pods.
 		return -1
 	default:
 		return 0

@@ -27,13 +27,14 @@ import (
 )
 
 const (
-	// repeatAfter is how often an Event is written again while its cause lasts. Kubernetes deletes Events after an hour, so this is how
-	// long one may be missing.
+	// repeatAfter is how often the writer tries to create an Event again while its cause lasts. Kubernetes deletes Events after an hour,
+	// and the next attempt then brings the Event back.
 	repeatAfter   = 10 * time.Minute
-	eventsWarning = "events for teams"
+	eventsWarning = "events for teams" // the key of this writer's warning in `tidemark status`
 )
 
-// eventReasons has the outcomes that get an Event.
+// eventReasons maps what has become of a team's setting to the reason of its Event. CUT means that the setting applies only as far as the
+// central policy allows. Other outcomes need no Event.
 var eventReasons = map[tidemarkv1.TeamSettingOutcome]string{
 	tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_INVALID: "InvalidSetting",
 	tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_CUT:     "SettingCut",
@@ -49,12 +50,12 @@ type eventWriter struct {
 
 	client  corev1client.EventsGetter
 	owners  *ownerFinder
-	sizings *sizingWriter // nil if the Reporter writes none
+	sizings *sizingWriter // writes Sizings, the custom resources with a workload's recommendation; nil if that is off
 	queue   workqueue.TypedRateLimitingInterface[string]
-	written *cache.Expiring // the topics of recent Events
+	written *cache.Expiring // the topics (keys that identify a cause) for which an Event was written recently
 
 	mu       sync.Mutex
-	services map[string]*tidemarkv1.Recommendation // those that need Events
+	services map[string]*tidemarkv1.Recommendation // the recommendations that need Events, by service (one container of a workload)
 }
 
 func newEventWriter(r *Reporter, cluster *rest.Config) (*eventWriter, error) {
@@ -72,6 +73,7 @@ func newEventWriter(r *Reporter, cluster *rest.Config) (*eventWriter, error) {
 	}, nil
 }
 
+// follow records a change from the watch on the server's recommendations. Despite its type's name, event is not a Kubernetes Event.
 func (e *eventWriter) follow(event tidemark.Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -89,7 +91,9 @@ func (e *eventWriter) follow(event tidemark.Event) {
 // hasFaultySettings reports whether a service needs Events because a setting of its team is invalid or limited.
 func hasFaultySettings(r *tidemarkv1.Recommendation) bool {
 	if _, isSidecar := model.MainService(r.GetService(), r.GetWorkload()); isSidecar || model.IsPool(r.GetLabels()) {
-		return false // The annotations belong to the workload, so only the service of its main container reports them.
+		// Each sidecar, and each node pool of a DaemonSet, is a service of its own. The annotations belong to the whole workload, so only
+		// the service of its main container reports them.
+		return false
 	}
 	if r.GetLabels()[labelname.HasTeamSettings] == "" {
 		return false
@@ -169,11 +173,12 @@ func (e *eventWriter) report(ctx context.Context, service string) error {
 func (e *eventWriter) findWorkload(ctx context.Context, w *tidemarkv1.Workload) (corev1.ObjectReference, error) {
 	owner, err := e.owners.find(ctx, w)
 	switch {
-	case apierrors.IsForbidden(err): // An agent may not list ReplicaSets, for example.
+	case apierrors.IsForbidden(err):
+		// An agent may lack the permission to list ReplicaSets, for example. The recommendation's own UID has to do then.
 		owner = metav1.OwnerReference{APIVersion: apiVersionOf(w.GetKind()), UID: types.UID(w.GetUid())}
 	case err != nil:
 		return corev1.ObjectReference{}, err
-	case !isWorkload(owner, w):
+	case !isWorkload(owner, w): // Another workload has the name now.
 		return corev1.ObjectReference{}, errNoWorkload
 	}
 	kind := model.KindName(w.GetKind())
@@ -197,6 +202,7 @@ func (e *eventWriter) write(ctx context.Context, topic string, event *corev1.Eve
 	default:
 		return err
 	}
+	// The entry has to expire before the service is reported again after repeatAfter, or that attempt would be skipped.
 	e.written.Set(topic, true, repeatAfter/2)
 	return nil
 }
@@ -240,6 +246,7 @@ func apiVersionOf(kind string) string {
 	if resource, ok := builtInKinds[kind]; ok {
 		return resource.GroupVersion().String()
 	}
+	// Tidemark has built-in descriptions of the custom resources of well-known operators.
 	if described := operator.BuiltInFor(kind); described != nil && described.Kind == kind {
 		return described.Group + "/" + described.Versions[0]
 	}

@@ -13,7 +13,7 @@ import (
 // hundreds of workloads that have lacked CPU or memory for weeks, and a new OOM kill should not wait behind them.
 type urgentFirst struct {
 	isUrgent        func(cache.ObjectName) bool
-	urgent, routine []cache.ObjectName
+	urgent, routine []cache.ObjectName // both in the order of arrival; Pop takes urgent from its end, and routine from its start
 }
 
 func (q *urgentFirst) Len() int { return len(q.urgent) + len(q.routine) }
@@ -26,7 +26,7 @@ func (q *urgentFirst) Push(key cache.ObjectName) {
 	}
 }
 
-// Touch is called when a key is added that is in the queue already. If the key is urgent, it moves to the front.
+// Touch is called when a key is added that is in the queue already. If the key is urgent, it becomes the next one that Pop returns.
 func (q *urgentFirst) Touch(key cache.ObjectName) {
 	if !q.isUrgent(key) {
 		return

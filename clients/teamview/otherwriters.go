@@ -9,7 +9,7 @@ import (
 // recommendations, and puts its name as their writer into a label. Two running installations must not overwrite each other's Sizings for
 // ever, but the Sizings of an installation that is gone have to be taken over, or they would never be updated.
 
-// These are variables for the tests.
+// These are variables so that tests can shorten them.
 var (
 	// answerTime is how long a writer has to show that it runs.
 	answerTime = 30 * time.Second
@@ -19,9 +19,10 @@ var (
 
 // otherWriters finds out whether the other writers of Sizings still run.
 //
-// To ask, this installation adds wantedByAnnotation to one of the other writer's Sizings. A writer that runs removes the annotation, as it
-// undoes any edit, and that is its answer. Unlike a Lease, this needs no further permission, and costs nothing while there is only one
-// installation. The question is asked in each namespace, because a writer may have given up only some namespaces.
+// To ask, this installation adds the annotation wantedByAnnotation to one of the other writer's Sizings. A running writer undoes every edit
+// of its Sizings, so it removes the annotation, and that is its answer. Unlike a Lease, this needs no further permission, and costs nothing
+// while there is only one installation. The question is asked in each namespace, because a writer may still run but no longer serve that
+// namespace.
 type otherWriters struct {
 	mu        sync.Mutex
 	questions map[otherWriter]question
@@ -65,6 +66,7 @@ func (r *otherWriters) stateOf(s *sizing) (writerState, time.Duration) {
 // ask sends a question to the writer of a Sizing. It records the question first, because the answer may arrive before send returns.
 func (r *otherWriters) ask(s *sizing, send func() error) error {
 	r.mu.Lock()
+	// Forget expired questions, so that the map does not grow.
 	for other, q := range r.questions {
 		if time.Since(q.time) >= askAgainAfter {
 			delete(r.questions, other)
@@ -81,7 +83,8 @@ func (r *otherWriters) ask(s *sizing, send func() error) error {
 	return err
 }
 
-// recordWrite takes any new version of a Sizing, other than a question, as a sign that its writer runs.
+// recordWrite is called for each new version of a Sizing, and takes it as the answer of its writer. A version that still has
+// wantedByAnnotation (isWanted) does not count, because that write may be the question itself.
 func (r *otherWriters) recordWrite(s *sizing) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

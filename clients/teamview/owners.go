@@ -33,7 +33,8 @@ var builtInKinds = map[string]schema.GroupVersionResource{
 	"CronJob":     {Group: "batch", Version: "v1", Resource: "cronjobs"},
 }
 
-// dependentsOf returns the resources whose objects a workload of a custom kind may control.
+// dependentsOf returns the resources whose objects a workload of a custom kind may control. OpenShift's DeploymentConfig controls
+// ReplicationControllers.
 func dependentsOf(kind string) []schema.GroupVersionResource {
 	if kind == kube.DeploymentConfig {
 		return []schema.GroupVersionResource{{Version: "v1", Resource: "replicationcontrollers"}}
@@ -44,9 +45,10 @@ func dependentsOf(kind string) []schema.GroupVersionResource {
 }
 
 // ownerFinder looks workloads up in the cluster. The recommendation alone is not enough: it has no API version, and no UID either if the
-// data came from Prometheus. It may also be about a workload that was deleted, or that is in another cluster that has no name.
+// data came from Prometheus. The workload may also have been deleted, or be in another cluster, if several clusters report to the server
+// without a cluster name.
 //
-// The finder reads only metadata, and needs no permission beyond those of the Kubernetes source.
+// The finder reads only metadata. It needs no permission beyond those of the Kubernetes source, the process that collects Tidemark's data.
 type ownerFinder struct {
 	client      metadata.Interface
 	controllers *cache.Expiring // recent results of listControllers
@@ -59,7 +61,8 @@ func newOwnerFinder(cluster *rest.Config) (*ownerFinder, error) {
 	return &ownerFinder{client: client, controllers: cache.NewExpiring()}, err
 }
 
-// find returns the workload that has the kind and the name at present, whatever its UID is, or errNoWorkload.
+// find returns a reference to the object that now has the workload's kind and name, whatever its UID is, or errNoWorkload. An object of a
+// built-in kind is read directly. A custom resource is found in the owner references of the objects that it controls.
 func (f *ownerFinder) find(ctx context.Context, w *tidemarkv1.Workload) (metav1.OwnerReference, error) {
 	if resource, ok := builtInKinds[w.GetKind()]; ok {
 		byName := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", w.GetName()).String()}
@@ -70,7 +73,8 @@ func (f *ownerFinder) find(ctx context.Context, w *tidemarkv1.Workload) (metav1.
 		if len(list.Items) > 0 && list.Items[0].DeletionTimestamp == nil {
 			return metav1.OwnerReference{APIVersion: resource.GroupVersion().String(), Kind: w.GetKind(), Name: w.GetName(), UID: list.Items[0].UID}, nil
 		}
-		// Prometheus reports a custom kind, such as OpenKruise's StatefulSet, without its API group.
+		// The workload may still be a custom resource. Prometheus reports kinds without their API group, so OpenKruise's StatefulSet looks
+		// like the built-in one.
 	}
 	var failure error
 	for _, resource := range dependentsOf(w.GetKind()) {
@@ -105,8 +109,11 @@ func (f *ownerFinder) listControllers(
 			if owner == nil || page.Items[i].DeletionTimestamp != nil {
 				continue
 			}
-			if owner.APIVersion != builtInKinds[owner.Kind].GroupVersion().String() {
+			isCustom := owner.APIVersion != builtInKinds[owner.Kind].GroupVersion().String()
+			if isCustom {
+				// The reference is reused for a Sizing, which the workload does not control, and which must not delay its deletion.
 				owner.Controller, owner.BlockOwnerDeletion = nil, nil
+				// The owner is stored under both names of its kind: Tidemark's own, such as StatefulSet.apps.kruise.io, and the plain one.
 				controllers[kindAndName{operator.KindOf(owner.APIVersion, owner.Kind), owner.Name}] = *owner
 				plain := kindAndName{owner.Kind, owner.Name} // as Prometheus reports it
 				controllers[plain] = cmp.Or(controllers[plain], *owner)
@@ -122,7 +129,8 @@ func (f *ownerFinder) listControllers(
 
 // isWorkload reports whether an owner reference may point to the workload that a source has reported.
 func isWorkload(owner metav1.OwnerReference, w *tidemarkv1.Workload) bool {
-	hasUID := w.GetUid() != "" && w.GetKind() != kube.DeploymentConfig // For that kind, the Kubernetes source makes one up.
+	// The UID that the Kubernetes source reports for a DeploymentConfig is made up, so it cannot be compared.
+	hasUID := w.GetUid() != "" && w.GetKind() != kube.DeploymentConfig
 	if hasUID && w.GetUid() != string(owner.UID) {
 		return false
 	}

@@ -29,22 +29,23 @@ import (
 // workload, so that `kubectl get sizings` shows a team the present and the recommended size.
 
 const (
-	// writerLabel names the installation that keeps a Sizing. It is the only label: Argo CD would take a Sizing with the labels of its
-	// workload for a part of that application.
+	// writerLabel names the installation of Tidemark that writes a Sizing. It is the Sizing's only label. If the workload's labels were
+	// copied, Argo CD would take the Sizing for a part of the workload's application.
 	writerLabel = labelname.OwnPrefix + "writer"
-	// wantedByAnnotation is set by another installation, to ask whether the Sizing's writer still runs. See otherWriters.
+	// wantedByAnnotation is set by another installation, to ask whether the Sizing's writer still runs. The writer answers by removing it.
 	wantedByAnnotation = labelname.OwnPrefix + "wanted-by"
 
 	fieldManager = "tidemark"
-	refreshTime  = 4 * time.Hour
+	refreshTime  = 4 * time.Hour // the least time between two writes of a Sizing that has not changed
 )
 
 var sizingResource = schema.GroupVersionResource{Group: "tidemark.dev", Version: "v1alpha1", Resource: "sizings"}
 
 // sizingName returns a name such as "web-deployment". The kind comes last, so that `kubectl describe sizing web` finds it.
 //
-// Two workloads may differ only in their API group. They are separate services only if the services' names include that group, so the
-// Sizing's name includes the group in just that case.
+// Two workloads may differ only in their API group, such as the kinds StatefulSet and StatefulSet.apps.kruise.io. Tidemark tells them apart
+// only if service, its own name for the container, includes the group. The Sizing's name includes the group in just that case. A name that
+// would be too long is cut, and ends in a hash.
 func sizingName(service string, w *tidemarkv1.Workload) string {
 	kind := w.GetKind()
 	if !strings.Contains(service, model.APIGroup(kind)) {
@@ -58,13 +59,13 @@ func sizingName(service string, w *tidemarkv1.Workload) string {
 	return strings.TrimRight(name[:validation.DNS1123SubdomainMaxLength-len(suffix)], ".") + suffix
 }
 
-// sizing is what is kept of a Sizing in the cluster.
+// sizing is what the informer's cache keeps of a Sizing.
 type sizing struct {
 	key      cache.ObjectName
-	version  string
-	writer   string
+	version  string                // the resourceVersion
+	writer   string                // the value of writerLabel
 	isWanted bool                  // it has wantedByAnnotation
-	owner    metav1.OwnerReference // empty unless it has exactly one
+	owner    metav1.OwnerReference // empty unless the Sizing has exactly one owner
 	status   status
 	isEdited bool // somebody else has written to its status
 }
@@ -106,7 +107,9 @@ type status struct {
 	Conditions  []metav1.Condition `json:"conditions,omitempty"`
 }
 
-// newStatus returns the status for some containers, of which the first is the main one. A condition that stays keeps its time.
+// newStatus returns the status for the containers of a workload, of which the first is the main one. The sizes and the mode at the top are
+// those of the main container. The state and the message are those of the container that most needs attention. before is the present
+// status, from which a condition that has not changed keeps its time.
 func newStatus(containers []*container, before status) status {
 	foremost := slices.MaxFunc(containers, func(a, b *container) int { return cmp.Compare(a.attentionRank(), b.attentionRank()) })
 	s := status{State: foremost.State, Message: foremost.Message, Mode: containers[0].Mode.CPU, CheckTime: before.CheckTime}
@@ -121,6 +124,7 @@ func newStatus(containers []*container, before status) status {
 	}
 	main := containers[0]
 	s.Size, s.Recommended = main.Current.Requests.String(), main.Recommended.Requests.String()
+	// An estimate is a size that is not applied yet, as for a workload that is too new to be scaled down.
 	if main.Estimate != (resources{}) {
 		s.Recommended = "~" + main.Estimate.Requests.String()
 	}
@@ -129,6 +133,7 @@ func newStatus(containers []*container, before status) status {
 	if s.State == sentence.Sized {
 		sized.Status = metav1.ConditionTrue
 	}
+	// A rescue is an urgent scale-up, such as after an OOM kill.
 	blocked := metav1.Condition{Type: "RescueBlocked", Status: metav1.ConditionFalse, Reason: "NotBlocked"}
 	if foremost.RescueBlocked {
 		blocked.Status, blocked.Reason, blocked.Message = metav1.ConditionTrue, s.State, s.Message
@@ -146,7 +151,7 @@ func newStatus(containers []*container, before status) status {
 // refreshTime, so that its CheckTime tells a reader whether its writer still runs.
 func (s *sizing) untilRefresh() time.Duration {
 	checked, err := time.Parse(time.RFC3339, s.status.CheckTime)
-	if err != nil || time.Until(checked) > refreshTime {
+	if err != nil || time.Until(checked) > refreshTime { // A time far in the future would put off the refresh for too long.
 		return 0
 	}
 	// All Sizings may have been written in the same minute, so a hash of the name spreads their next writes.
@@ -154,7 +159,8 @@ func (s *sizing) untilRefresh() time.Duration {
 	return time.Until(checked.Add(refreshTime + time.Duration(share*float64(refreshTime))))
 }
 
-// lacksPartOf reports whether an edit has removed something from a status. Managed fields do not record who removes a field.
+// lacksPartOf reports whether an edit has removed something from a status, by comparing it with a complete one. isEdited misses such an
+// edit, because managed fields do not record who removes a field.
 func (s *status) lacksPartOf(whole *status) bool {
 	parts := func(s *status) [5]bool {
 		return [5]bool{s.Size != "", s.Recommended != "", s.State != "", s.Message != "", s.Mode != ""}

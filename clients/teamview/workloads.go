@@ -12,22 +12,22 @@ import (
 // This file groups the server's recommendations by workload. The server has one recommendation for each service, which is one container of
 // a workload. A Sizing, the custom resource that teams read, shows all containers of the workload together.
 
-// urgentFor is how long a Sizing is written before others after an urgent change. So the end of a rescue (an urgent scale-up) is shown as
-// quickly as its beginning.
+// urgentFor is how long a Sizing has priority in the write queue after an OOM kill, or after an update during a rescue (an urgent
+// scale-up). The update that ends the rescue counts too, so that the end is shown as quickly as the beginning.
 const urgentFor = time.Minute
 
 // workloads holds the latest recommendations, by the namespace and the name of their Sizing. It is safe for concurrent use.
 type workloads struct {
 	mu       sync.Mutex
 	byKey    map[cache.ObjectName]*workload
-	services map[string]cache.ObjectName
+	services map[string]cache.ObjectName // the key in byKey of each service
 }
 
 type workload struct {
 	containers  []*container // the main one first; the slice is replaced, and never changed
-	urgentUntil time.Time
-	needsExact  bool   // any difference is written at once
-	overwritten string // the version of the Sizing that the last write of its status has replaced
+	urgentUntil time.Time    // until then, the Sizing has priority in the write queue
+	needsExact  bool         // write even a small difference at once, which would otherwise wait for hours
+	overwritten string       // the resourceVersion before the last write of the status; a cache that still has it is stale
 }
 
 // set adds or replaces a service, and returns the Sizings that it affects.
@@ -35,15 +35,17 @@ func (ws *workloads) set(c *container) (changed []cache.ObjectName) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	key := cache.NewObjectName(c.workload.GetNamespace(), sizingName(c.Service, c.workload))
+	// The service may have belonged to another workload until now.
 	if ws.services[c.Service] != key {
 		changed = ws.removeLocked(c.Service)
 	}
 	w := cmp.Or(ws.byKey[key], &workload{})
 	ws.byKey[key], ws.services[c.Service] = w, key
-	old := cmp.Or(w.take(c.Service), c)
+	old := cmp.Or(w.take(c.Service), c) // A new service is compared with itself.
 	w.containers = append(w.containers, c)
 	slices.SortFunc(w.containers, compareContainers)
 
+	// killedAt is the highest memory limit at which the container was OOM-killed, so an increase means a new OOM kill.
 	if c.isUrgent || old.isUrgent || c.killedAt > old.killedAt {
 		w.urgentUntil = time.Now().Add(urgentFor)
 	}
@@ -106,8 +108,8 @@ func (ws *workloads) get(key cache.ObjectName) workload {
 	return *cmp.Or(ws.byKey[key], &workload{})
 }
 
-// recordShown records that a Sizing shows the workload as get has returned it. That ends needsExact, unless a newer recommendation has
-// arrived in the meantime.
+// recordShown records that the Sizing in the cluster now matches shown, a copy that get has returned. It clears needsExact, unless a newer
+// recommendation has arrived since that copy was made.
 func (ws *workloads) recordShown(key cache.ObjectName, shown workload) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

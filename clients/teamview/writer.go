@@ -31,9 +31,12 @@ import (
 
 // This file is the controller that keeps the Sizings up to date. A Sizing is the custom resource that shows a team the present and the
 // recommended size of one workload. The controller watches both the server's recommendations and the Sizings in the cluster.
+//
+// A cluster may have several installations of Tidemark. A label on each Sizing names the installation that writes it, which is called its
+// writer. The name of this installation is Reporter.Writer.
 
 const (
-	sizingsWarning = "writing sizings"
+	sizingsWarning = "writing sizings" // the key of this controller's warning in `tidemark status`
 	// editDelay is how long the writer waits before it undoes a change to a Sizing in the cluster. The change may be right: it may come
 	// from another replica that has heard from the server a moment sooner, or from the garbage collector.
 	editDelay = time.Second
@@ -50,8 +53,8 @@ type sizingWriter struct {
 	informers    map[string]*watch.Informer // by namespace, or one for metav1.NamespaceAll
 	queue        workqueue.TypedDelayingInterface[cache.ObjectName]
 	backoff      workqueue.TypedRateLimiter[cache.ObjectName]
-	workloads    workloads
-	otherWriters otherWriters
+	workloads    workloads        // the latest recommendations, by Sizing
+	otherWriters otherWriters     // which other installations still run
 	isSynced     atomic.Bool      // all recommendations have been read from the server
 	warnedOf     cache.ObjectName // the Sizing that the monitor's warning is about
 
@@ -103,6 +106,7 @@ func (s *sizingWriter) newInformer(namespace string) *watch.Informer {
 	})
 }
 
+// follow handles an event of the watch on the server's recommendations.
 func (s *sizingWriter) follow(event tidemark.Event) {
 	var changed []cache.ObjectName
 	switch {
@@ -111,6 +115,7 @@ func (s *sizingWriter) follow(event tidemark.Event) {
 	case event.Removed != "":
 		changed = s.workloads.remove(event.Removed)
 	default:
+		// The watch has either caught up or been interrupted.
 		s.isSynced.Store(event.Synced)
 	}
 	for _, key := range changed {
@@ -118,6 +123,7 @@ func (s *sizingWriter) follow(event tidemark.Event) {
 	}
 }
 
+// followCluster handles a change of a Sizing in the cluster. A new version also shows that the Sizing's writer still runs.
 func (s *sizingWriter) followCluster(before, after *sizing) {
 	if after != nil && (before == nil || before.version != after.version) {
 		s.otherWriters.recordWrite(after)
@@ -129,7 +135,7 @@ func (s *sizingWriter) informerOf(namespace string) *watch.Informer {
 	return cmp.Or(s.informers[namespace], s.informers[metav1.NamespaceAll])
 }
 
-// stored returns nil if the cluster has no such Sizing.
+// stored returns a Sizing from the informer's cache, or nil if there is none.
 func (s *sizingWriter) stored(key cache.ObjectName) *sizing {
 	object, _, _ := s.informerOf(key.Namespace).GetByKey(key.String()) // A store in memory does not fail.
 	return watch.ValueOf[*sizing](object)
@@ -139,12 +145,16 @@ func (s *sizingWriter) stored(key cache.ObjectName) *sizing {
 // being listed.
 func (s *sizingWriter) mayHaveOtherWriter(r *tidemarkv1.Recommendation) bool {
 	if informer := s.informerOf(r.GetWorkload().GetNamespace()); !informer.HasSynced() {
-		return informer.Err() == nil // Without the CRD or the right to read it, teams still get their Events.
+		// The caller holds back Kubernetes Events while this is true. Without the CRD or the right to read it, the list never succeeds, so
+		// the answer is false after an error.
+		return informer.Err() == nil
 	}
 	stored := s.stored(cache.NewObjectName(r.GetWorkload().GetNamespace(), sizingName(r.GetService(), r.GetWorkload())))
 	return stored != nil && stored.writer != s.Writer
 }
 
+// isUrgent reports whether a Sizing goes to the front of the queue. It does after an event such as an OOM kill. It also does if another
+// installation has asked whether this one still runs (isWanted), because that installation takes the Sizing over after a short wait.
 func (s *sizingWriter) isUrgent(key cache.ObjectName) bool {
 	if stored := s.stored(key); stored != nil && stored.isWanted {
 		return true
@@ -245,6 +255,7 @@ func isTransient(err error) bool {
 	}
 }
 
+// reconcile creates, updates or deletes one Sizing, so that it matches the recommendations for its workload.
 func (s *sizingWriter) reconcile(ctx context.Context, key cache.ObjectName) error {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -252,6 +263,7 @@ func (s *sizingWriter) reconcile(ctx context.Context, key cache.ObjectName) erro
 	if len(w.containers) == 0 {
 		return s.deleteOwn(ctx, stored)
 	}
+	// The cache still has the version that this controller's last write has replaced.
 	if stored != nil && stored.version == w.overwritten {
 		return errWatchIsBehind // Any write would only meet a conflict.
 	}
@@ -281,7 +293,7 @@ func (s *sizingWriter) deleteOwn(ctx context.Context, stored *sizing) error {
 }
 
 // acquire reports whether this installation may write a Sizing. A Sizing of another installation is left alone for as long as that
-// installation runs. If that is not known, acquire asks it (see otherWriters).
+// installation runs. If that is not known, acquire asks by adding an annotation, which a running writer removes within answerTime.
 func (s *sizingWriter) acquire(ctx context.Context, stored *sizing) (mayWrite bool, err error) {
 	if stored == nil || stored.writer == "" || stored.writer == s.Writer {
 		return true, nil
@@ -290,6 +302,7 @@ func (s *sizingWriter) acquire(ctx context.Context, stored *sizing) (mayWrite bo
 	if state == writerGone {
 		return true, nil
 	}
+	// Look again when the present state expires, or when the answer to the question below is due.
 	s.queue.AddAfter(stored.key, cmp.Or(validFor, answerTime))
 	switch state {
 	case writerUnknown:
@@ -372,7 +385,7 @@ func (s *sizingWriter) writeStatus(ctx context.Context, stored *sizing, w worklo
 	isNear := slices.EqualFunc(containers, stored.status.Containers, func(c *container, shown containerStatus) bool {
 		return !c.differsNoticeably(shown)
 	})
-	mayWait := isIntact && isNear && !w.needsExact
+	mayWait := isIntact && isNear && !w.needsExact // needsExact is set after a team has changed a setting.
 	if left := stored.untilRefresh(); left > 0 && (isSame || mayWait) {
 		s.queue.AddAfter(stored.key, left)
 		return nil

@@ -17,8 +17,9 @@ import (
 )
 
 // retries is the gRPC service config. It repeats calls for about three seconds while the server is unavailable, which is how long a restart
-// takes. All methods are safe to repeat, but two kinds are left out. Watch has retries of its own. A call with which a person overrides
-// Tidemark, such as Hold or Pin, should fail at once.
+// takes. All methods are safe to repeat, but two kinds are left out. WatchRecommendations has an entry without a retry policy, because
+// Watch reconnects by itself. A call with which a person overrides Tidemark, such as Hold (stop all changes) or Pin (set a size), should
+// fail at once.
 const retries = `{"methodConfig": [{
 	"name": [{"service": "tidemark.v1.RecommendationService", "method": "WatchRecommendations"}]
 }, {
@@ -104,8 +105,8 @@ func FromConn(conn *grpc.ClientConn) *Client {
 // Close ends the connection and every call on it.
 func (c *Client) Close() error { return c.conn.Close() }
 
-// Recommendations yields the latest recommendation of every service that matches the filter, ordered by name. A nil filter
-// selects all services. It stops after an error.
+// Recommendations yields the latest recommendation of every service that matches the filter, ordered by name. A service is one container of
+// a workload. A nil filter selects all services. The iteration stops after an error.
 func (c *Client) Recommendations(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[*tidemarkv1.Recommendation, error] {
 	return func(yield func(*tidemarkv1.Recommendation, error) bool) {
 		request := &tidemarkv1.ListRecommendationsRequest{Filter: filter}

@@ -38,7 +38,7 @@ func WithTokenFile(path string) grpc.DialOption {
 	}))
 }
 
-// bearer returns the token to send.
+// bearer implements credentials.PerRPCCredentials with a function that returns the token to send.
 type bearer func() (string, error)
 
 // GetRequestMetadata implements credentials.PerRPCCredentials.
@@ -50,8 +50,8 @@ func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]strin
 	return map[string]string{"authorization": "Bearer " + token}, nil
 }
 
-// RequireTransportSecurity implements credentials.PerRPCCredentials. TLS is the default, and connections without it may be
-// local or use a proxy that adds it.
+// RequireTransportSecurity implements credentials.PerRPCCredentials. It allows a token without TLS, because a caller who turns TLS off may
+// connect to the same machine, or through a proxy that encrypts the traffic.
 func (bearer) RequireTransportSecurity() bool { return false }
 
 // WithTLSFiles uses TLS with files in PEM format. The server's certificate is verified with the authorities in caFile, or with
@@ -100,6 +100,7 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, r
 	// While a file is invalid, Get returns the last valid configuration. If that is out of date, the handshake reports it.
 	valid, _ := c.files.Get()
 	conn, config := new(tlsConn), valid.Clone()
+	// This callback is the only way to learn that the server has asked for a client certificate.
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		conn.mayBeRefused.Store(true)
 		if len(config.Certificates) == 0 {
@@ -115,6 +116,7 @@ func (c tlsCredentials) ClientHandshake(ctx context.Context, authority string, r
 	return conn, info, nil
 }
 
+// tlsConn is a connection whose errors mention the client certificate, for as long as the server may have refused it.
 type tlsConn struct {
 	net.Conn
 	mayBeRefused atomic.Bool // the server has asked for a certificate, and has sent no data since

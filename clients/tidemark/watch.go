@@ -20,9 +20,12 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file turns the server's stream of recommendations into an iterator that survives lost connections. A stream begins with a snapshot
-// of all recommendations or, given a resume token, with the changes since an earlier stream. The client remembers the revision of each
-// service that it has yielded, so that it can skip repeats and notice which services a new snapshot lacks.
+// This file turns the server's stream of recommendations into an iterator that survives lost connections. There is one recommendation for
+// each service, which is one container of a workload, and its revision is a number that grows with every change.
+//
+// A stream begins with a snapshot of all recommendations or, given a resume token, with the changes since an earlier stream. The message
+// Synced marks the end of that part. The client remembers the revision of each service that it has yielded, so that it can skip repeats and
+// notice which services a new snapshot lacks.
 
 // maxSilence is how long a stream may receive nothing. The server sends a message every ten seconds.
 const maxSilence = 30 * time.Second
@@ -56,15 +59,18 @@ func (c *Client) Watch(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2
 
 // WatchWithRestarts is like Watch, for a caller that respects Recommendation.NeedsRestart or that applies nothing.
 //
-// Watch leaves out two changes that could do harm in the hands of other callers: a scale-down that needs a restart, and the temporary CPU
-// of Kubernetes workloads, which is extra CPU for a surge of load. WatchWithRestarts includes both.
+// The caller of Watch might restart pods to apply any change. So Watch leaves out two changes that are not always worth a restart: a
+// scale-down that needs one, and the temporary CPU of Kubernetes workloads, which is extra CPU for a surge of load. WatchWithRestarts
+// includes both.
 func (c *Client) WatchWithRestarts(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[Event, error] {
 	return c.WatchWith(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter, HeedsNeedsRestart: true})
 }
 
 // WatchWith is like Watch, for a request that also says what the caller can apply, such as AppliesTemporaryCpu. The request's resume token
-// is ignored, as the client keeps its own. With OnlyObserves, the same revision is yielded again when an agent reports on it, and it may
-// also be yielded again after an interruption.
+// is ignored, as the client keeps its own.
+//
+// A caller that applies nothing can set OnlyObserves. The same revision is then yielded again when an agent (a program that applies
+// recommendations) reports its outcome, and it may also be yielded again after an interruption.
 func (c *Client) WatchWith(ctx context.Context, request *tidemarkv1.WatchRecommendationsRequest) iter.Seq2[Event, error] {
 	return c.WatchCovering(ctx, request, nil)
 }
@@ -101,6 +107,7 @@ func (c *Client) WatchCovering(
 				yield(Event{}, fmt.Errorf("watch recommendations: %w", broken))
 				return
 			}
+			// Only the first failure of an outage is yielded.
 			if !w.interrupted && !yield(Event{Interrupted: broken}, nil) {
 				return
 			}
@@ -115,7 +122,9 @@ func (w *watch) isPermanent(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
 		return true
-	case codes.Unimplemented: // also the 404 of a proxy that has lost its route to the server
+	case codes.Unimplemented:
+		// gRPC also gives this code to the 404 of a proxy that has lost its route to the server. If the watch has worked before, the
+		// method exists, and the error will pass.
 		return !w.wasSynced
 	default:
 		return false
@@ -128,9 +137,9 @@ type watch struct {
 	request  *tidemarkv1.WatchRecommendationsRequest // without a token
 	coverage func() *tidemarkv1.Coverage             // may be nil
 
-	token       string
-	revisions   map[string]int64 // of the services that were yielded and exist
-	missing     map[string]int64 // those that the present snapshot has not named yet; nil outside a snapshot
+	token       string           // the resume token of the last Synced message
+	revisions   map[string]int64 // the last yielded revision of each service that still exists
+	missing     map[string]int64 // the known services that the present snapshot has not named yet; nil outside a snapshot
 	interrupted bool             // no stream has been synced since the last one broke
 	wasSynced   bool             // any stream has been synced
 	delays      backoff.ExponentialBackOff
@@ -144,12 +153,12 @@ func (w *watch) stream(ctx context.Context) iter.Seq2[Event, error] {
 		w.missing = nil
 		synced := false
 
-		// After an interruption the call waits for the connection, so that it is there as soon as the server is.
 		request := proto.CloneOf(w.request)
 		request.ResumeToken = w.token
 		if w.coverage != nil {
 			request.Coverage = w.coverage()
 		}
+		// After an interruption, the call waits for the connection instead of failing, so the watch resumes as soon as the server is back.
 		stream, err := w.client.WatchRecommendations(ctx, request, grpc.WaitForReady(w.interrupted))
 		if err != nil {
 			yield(Event{}, err)
@@ -171,6 +180,7 @@ func (w *watch) stream(ctx context.Context) iter.Seq2[Event, error] {
 			}
 			if message.GetSynced() != nil && !synced {
 				go w.renewForCoverage(ctx, request.GetCoverage(), cancel)
+				// A stream that was only reopened for a new coverage is no interruption for the caller, who gets no second Synced event.
 				isNews := !w.wasSynced || w.interrupted
 				synced, w.wasSynced, w.interrupted = true, true, false
 				w.delays.Reset()
@@ -183,7 +193,8 @@ func (w *watch) stream(ctx context.Context) iter.Seq2[Event, error] {
 	}
 }
 
-// renewForCoverage ends a stream when the coverage is no longer the one that it has sent. The next stream resumes from its token.
+// renewForCoverage ends a stream when the coverage differs from the one in the stream's request. The next stream sends the new coverage,
+// and resumes where this one has ended.
 func (w *watch) renewForCoverage(ctx context.Context, sent *tidemarkv1.Coverage, cancel context.CancelCauseFunc) {
 	if w.coverage == nil {
 		return
@@ -216,6 +227,7 @@ func (w *watch) receive(message *tidemarkv1.WatchRecommendationsResponse) []Even
 		service, revision := event.Recommendation.GetService(), event.Recommendation.GetRevision()
 		delete(w.missing, service)
 		known, ok := w.revisions[service]
+		// An agent's report changes a recommendation without a new revision. Only a watch with OnlyObserves wants those updates.
 		mayHaveNewReport := revision == known && w.request.GetOnlyObserves()
 		if ok && revision <= known && !mayHaveNewReport {
 			return nil

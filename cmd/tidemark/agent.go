@@ -20,7 +20,8 @@ import (
 )
 
 // This file has `tidemark agent`, the flags that all agents share, and the agents webhook and exec. An agent watches the server's
-// recommendations and applies them.
+// recommendations and applies them. There is one recommendation for each service, which is one container of a workload. The library kong
+// builds the commands and flags from the struct tags.
 
 // agentCmd groups the agents, which apply recommendations.
 type agentCmd struct {
@@ -42,7 +43,8 @@ type agentFlags struct {
 	monitorFlags
 }
 
-// run applies recommendations until ctx ends. configure completes the configuration for one kind of agent.
+// run applies recommendations until ctx ends. configure completes the configuration for one kind of agent, above all with its Actuator,
+// which makes the changes. A monitor meanwhile reports the agent's problems to the server, and serves its metrics and probes.
 func (f *agentFlags) run(ctx context.Context, kind string, logger *slog.Logger, configure func(*agent.Config) error) error {
 	if f.Name == "" {
 		f.Name, _ = os.Hostname()
@@ -127,7 +129,8 @@ func (c *agentWebhookCmd) Run(ctx context.Context, logger *slog.Logger) error {
 		return err
 	}
 	return c.run(ctx, "webhook", logger, func(config *agent.Config) error {
-		config.Actuator, config.Filter.AllContainers, config.Groups = webhook, c.AllContainers, true
+		config.Actuator, config.Filter.AllContainers = webhook, c.AllContainers
+		config.Groups = true // The receiver also applies groups, which are additional replicas with a size of their own.
 		return nil
 	})
 }
@@ -163,7 +166,8 @@ func (c *agentExecCmd) Run(ctx context.Context, logger *slog.Logger) error {
 		return err
 	}
 	return c.run(ctx, "exec", logger, func(config *agent.Config) error {
-		config.Actuator, config.Filter.AllContainers, config.Groups = program, c.AllContainers, true
+		config.Actuator, config.Filter.AllContainers = program, c.AllContainers
+		config.Groups = true // The program also applies groups, which are additional replicas with a size of their own.
 		return nil
 	})
 }

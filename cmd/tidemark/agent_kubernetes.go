@@ -119,7 +119,7 @@ func (c *agentKubernetesCmd) parseLease() (*kubernetes.Lease, error) {
 
 // Run resizes until it is stopped.
 func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error {
-	collectSooner(agentGCPercent)
+	collectSooner(agentGCPercent) // Lower GOGC, as the heap is mostly a cache of the cluster.
 	cluster, err := loadKubeconfig(c.Kubeconfig, c.Context)
 	if err != nil {
 		return err
@@ -148,6 +148,8 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 	if options.Lease, err = c.parseLease(); err != nil {
 		return err
 	}
+	// With a Lease, a replica is a standby until it is elected, and reports no status that would replace the leader's. A dry run takes no
+	// part in the election, and serves no webhook, which would change pods.
 	c.startsAsStandby = options.Lease != nil && !c.DryRun
 	if c.AdmissionListen != "" && !c.DryRun {
 		options.Admission, err = net.Listen("tcp", c.AdmissionListen)
@@ -156,10 +158,12 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 		}
 		defer options.Admission.Close()
 	}
-	kind := strings.TrimSpace("kubernetes " + c.ClusterName)
+	kind := strings.TrimSpace("kubernetes " + c.ClusterName) // part of the agent's name in `tidemark status`
 	stopReporter := func() {}
 	defer func() { stopReporter() }()
 	return c.run(ctx, kind, logger, func(config *agent.Config) error {
+		// This agent applies every kind of recommendation: also for groups (additional replicas with a size of their own), for sidecars
+		// (AllContainers), and for the pods of a DaemonSet in one node pool (NodePools).
 		options.Monitor, config.Groups = config.Monitor, true
 		controller := kubernetes.NewController(actuator, options)
 		config.Actuator, config.DryRun, config.Filter.AllContainers = controller, c.DryRun, true
@@ -167,6 +171,8 @@ func (c *agentKubernetesCmd) Run(ctx context.Context, logger *slog.Logger) error
 		if c.DryRun {
 			return nil
 		}
+		// The reporter writes Kubernetes Events that warn teams of wrong settings and of blocked urgent scale-ups. Only the leader writes
+		// them, and only in the namespaces that it serves.
 		reporter := &teamview.Reporter{
 			Server: config.Client, Cluster: cluster, ClusterName: c.ClusterName, Namespaces: c.Namespace,
 			Covers:  func(namespace string) bool { return controller.IsActing() && controller.Covers(namespace) },

@@ -29,7 +29,8 @@ type relayFlags struct {
 	agentFlags
 }
 
-// runRelay runs an agent with the relay that a function builds, until ctx ends.
+// runRelay runs an agent until ctx ends. build creates the relay, and stores it in the agent's configuration as the Actuator, which is what
+// the agent calls to apply a recommendation.
 func (f *relayFlags) runRelay(ctx context.Context, kind string, logger *slog.Logger, build func(relay.Config, *agent.Config) error) error {
 	if err := checkNamespaces(f.Namespace); err != nil {
 		return err
@@ -63,9 +64,9 @@ It needs to list and watch verticalpodautoscalers and pods, and to patch vertica
 
 // Run writes statuses until it is stopped.
 func (c *agentVPACmd) Run(ctx context.Context, logger *slog.Logger) error {
-	return c.runRelay(ctx, "vpa", logger, func(in relay.Config, config *agent.Config) (err error) {
-		config.Filter.AllContainers = true
-		config.Actuator, err = vpa.New(in)
+	return c.runRelay(ctx, "vpa", logger, func(common relay.Config, config *agent.Config) (err error) {
+		config.Filter.AllContainers = true // VPA resizes sidecars too.
+		config.Actuator, err = vpa.New(common)
 		return err
 	})
 }
@@ -112,15 +113,15 @@ func (c *agentKEDACmd) Run(ctx context.Context, logger *slog.Logger) error {
 		return fmt.Errorf("--scaler-listen: %w", err)
 	}
 	defer listener.Close()
-	return c.runRelay(ctx, "keda", logger, func(in relay.Config, config *agent.Config) (err error) {
+	return c.runRelay(ctx, "keda", logger, func(common relay.Config, config *agent.Config) (err error) {
 		credentials := insecure.NewCredentials()
 		if c.ScalerCert != "" {
-			credentials, err = keda.TLSFiles{Cert: c.ScalerCert, Key: c.ScalerKey, ClientCA: c.ScalerClientCA}.Credentials(in.Monitor)
+			credentials, err = keda.TLSFiles{Cert: c.ScalerCert, Key: c.ScalerKey, ClientCA: c.ScalerClientCA}.Credentials(common.Monitor)
 			if err != nil {
 				return err
 			}
 		}
-		config.Actuator, err = keda.New(keda.Config{Config: in, Listener: listener, Credentials: credentials})
+		config.Actuator, err = keda.New(keda.Config{Config: common, Listener: listener, Credentials: credentials})
 		return err
 	})
 }

@@ -25,8 +25,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/whatif"
 )
 
-// backtestCmd is `tidemark backtest`. It replays recorded usage through one or more sizing rules, and compares how well each would have
-// sized the services.
+// backtestCmd is `tidemark backtest`. It replays recorded usage through one or more rules, and compares how well each would have sized the
+// services. A service is one container of a workload, and a rule computes its size from its usage.
 type backtestCmd struct {
 	Usage    []string `type:"existingfile" placeholder:"FILE" help:"CSV file with recorded usage, optionally gzipped. Columns: service, ts_unix, cpu_cores, mem_bytes."`
 	Services []string `type:"existingfile" placeholder:"FILE" help:"CSV file with the requests of the recorded services. Columns: service, prov_cpu_cores, prov_mem_bytes, and optionally limit_cpu_cores, limit_mem_bytes, container. Other columns are labels."`
@@ -69,6 +69,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 	if err != nil {
 		return err
 	}
+	// checks sees the input while it is read, and collects warnings about data that may not mean what the user thinks.
 	checks := recording.NewChecks(policies)
 	recordings, err := c.recordings(ctx, checks)
 	if err != nil {
@@ -77,13 +78,13 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 	var played []html.Recording
 	var all []backtest.Result
 	for _, r := range recordings {
-		progress := newProgressBar(-1)
+		progress := newProgressBar(-1) // The number of services is not known yet.
 		results, err := backtest.Run(ctx, r.name, checks.Inspect(r.source), contenders, func() { _ = progress.Add(1) })
 		progress.Close()
 		if err != nil {
 			return err
 		}
-		if results[0].Services == 0 {
+		if results[0].Services == 0 { // There is a result for each rule, and all cover the same services.
 			return fmt.Errorf("%s has no service with more than a day of usage", r.name)
 		}
 		played = append(played, html.Recording{Name: r.name, Results: results})
@@ -120,7 +121,7 @@ func (c *backtestCmd) Run(ctx context.Context, stdout io.Writer, notes notes) er
 	return out.Flush()
 }
 
-// contenders returns the rules to compare.
+// contenders returns the ways of sizing that --rule names: the policy file as it is, a simple baseline, or one of Tidemark's rules.
 func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, error) {
 	policyOf := func(service *backtest.Service) *recommender.Policy { return recording.PolicyFor(policies, service) }
 	var contenders []backtest.Contender
@@ -135,6 +136,8 @@ func (c *backtestCmd) contenders(policies *policy.Set) ([]backtest.Contender, er
 		case "static-2x":
 			contenders = append(contenders, backtest.Static(name, policyOf))
 		default:
+			// Only the parser of policy files knows the rules by name. So the name is put into a minimal file, and the rule is taken from
+			// the file's default policy.
 			named, err := policy.Parse("--rule", []byte("defaults: {rule: "+name+"}"), "")
 			if err != nil {
 				return nil, fmt.Errorf("--rule: unknown rule %q: use policy, balanced, lean, live, burstable, stable, window-3h, window-30h or static-2x", name)
@@ -150,6 +153,7 @@ func (c *backtestCmd) recordings(ctx context.Context, checks *recording.Checks) 
 	if c.FromClickHouse {
 		return []namedRecording{{"ClickHouse", whatif.Recording(ctx, c.ClickHouse.Config, time.Now().AddDate(0, 0, -c.Days))}}, nil
 	}
+	// Each file of --usage is a recording of its own. The exports from Grafana or Prometheus together make one more.
 	exports := slices.Concat(c.CPUUsage, c.MemoryUsage)
 	if len(c.Usage) == 0 && len(exports) == 0 {
 		return nil, errors.New("nothing to replay: use --usage, --cpu-usage, --memory-usage or --from-clickhouse")
@@ -203,11 +207,11 @@ func (c *backtestCmd) print(stdout io.Writer, r html.Recording) {
 }
 
 // share prints a part of a whole, or a dash if it is not known.
-func share(of *float64) string {
-	if of == nil {
+func share(fraction *float64) string {
+	if fraction == nil {
 		return "-"
 	}
-	return fmt.Sprintf("%.1f%%", 100**of)
+	return fmt.Sprintf("%.1f%%", 100*(*fraction))
 }
 
 // decimal prints a number, or a dash if it is not known.

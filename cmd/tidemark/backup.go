@@ -19,9 +19,11 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
-// This file has `tidemark backup` and `tidemark restore`, for the ClickHouse that is embedded in `tidemark up`. A restore has two steps. It
-// first stages the backup, which unpacks and verifies it beside the present data. It then activates the staged data: at once if the data
-// directory is not in use, and otherwise at the next start of `tidemark up`.
+// This file has `tidemark backup` and `tidemark restore`. They are for `tidemark up`, which runs the server and an embedded ClickHouse in
+// one process, and keeps ClickHouse's files in a data directory.
+//
+// A restore has two steps. It first stages the backup, which unpacks and verifies it beside the present data. It then activates the staged
+// data: at once if the data directory is not in use, and otherwise at the next start of `tidemark up`.
 
 type backupCmd struct {
 	File string `arg:"" help:"File to write, such as backup.tar.gz, or - for standard output."`
@@ -39,9 +41,10 @@ func (c *backupCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 		if isTerminal(stdout) {
 			return errors.New("standard output is a terminal: redirect it to a file, and run kubectl exec without -t")
 		}
-		// If the reader goes away, SIGPIPE would end the process before it has deleted the snapshot.
+		// The backup is written from a temporary snapshot of the tables. If the reader of the pipe goes away, SIGPIPE would end the process
+		// before it has deleted that snapshot.
 		signal.Ignore(syscall.SIGPIPE)
-	} else if info, err := os.Lstat(c.File); c.File == "" || err == nil && !info.Mode().IsRegular() {
+	} else if info, err := os.Lstat(c.File); c.File == "" || (err == nil && !info.Mode().IsRegular()) {
 		return fmt.Errorf("%q is not a regular file: name one, or - for standard output", c.File)
 	} else if _, err := os.Stat(filepath.Dir(c.File)); err != nil {
 		return fmt.Errorf("cannot write %s: %w", c.File, err)
@@ -83,8 +86,9 @@ func (*restoreCmd) Help() string {
 // Run restores a backup, or cleans up after one.
 func (c *restoreCmd) Run(ctx context.Context, stdout io.Writer) error {
 	dir := datadir.Dir(c.Data)
+	hasFile, cleansUp := c.File != "", c.Cancel || c.Prune
 	switch {
-	case (c.File != "") == (c.Cancel || c.Prune):
+	case hasFile == cleansUp: // both or neither
 		return errors.New("give one of: a backup file, - for standard input, --cancel or --prune")
 	case c.Cancel:
 		if err := dir.Cancel(); err != nil {
@@ -103,7 +107,7 @@ func (c *restoreCmd) Run(ctx context.Context, stdout io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("nothing was restored: %w", err)
 	}
-	claim, err := dir.Claim()
+	claim, err := dir.Claim() // Locks the directory, which fails while `tidemark up` runs.
 	switch {
 	case errors.Is(err, datadir.ErrInUse):
 		printLine(stdout, "The backup of %s is staged, as %s is in use. Restart `tidemark up` to switch to it.", created, dir)
@@ -123,6 +127,7 @@ func (c *restoreCmd) Run(ctx context.Context, stdout io.Writer) error {
 	return nil
 }
 
+// stage unpacks and verifies the backup beside the present data, and returns the time at which the backup was made.
 func (c *restoreCmd) stage(ctx context.Context, dir datadir.Dir) (created string, err error) {
 	file := os.Stdin
 	if c.File != "-" {
@@ -146,7 +151,7 @@ func (c *restoreCmd) stage(ctx context.Context, dir datadir.Dir) (created string
 	return backup.Manifest.Created.Format(time.RFC3339), dir.Stage(backup)
 }
 
-// claimData locks the data directory for up, and switches to a staged restore.
+// claimData locks the data directory for `tidemark up`, and activates a restore if one is staged.
 func claimData(ctx context.Context, dir datadir.Dir, logger *slog.Logger) (*datadir.Claim, error) {
 	claim, err := dir.Claim()
 	if err != nil {

@@ -33,7 +33,7 @@ type certificateCmd struct {
 	Kubeconfig string   `type:"path" placeholder:"FILE" help:"Kubeconfig file. By default that of kubectl, or the pod's service account."`
 }
 
-// Run creates the Secret, or replaces its certificate if that lacks a host.
+// Run creates the Secret, or replaces its certificate if that is not valid for all hosts.
 func (c *certificateCmd) Run(ctx context.Context, stdout io.Writer) error {
 	config, err := loadKubeconfig(c.Kubeconfig, "")
 	if err != nil {
@@ -75,8 +75,8 @@ func (c *certificateCmd) isServedBy(secret *corev1.Secret) bool {
 	return err == nil && !slices.ContainsFunc(c.Hosts, func(host string) bool { return pair.Leaf.VerifyHostname(host) != nil })
 }
 
-// generate returns the data of a Secret with a new certificate, in the form that Helm gives it. It keeps a CA that the Secret has, as
-// clients in other clusters have copies of that.
+// generate returns the data of a Secret with a new certificate, under the same keys as when Helm generates it. If the Secret already has a
+// CA, that CA signs the certificate, because clients in other clusters have been configured to trust it.
 func (c *certificateCmd) generate(caCert, caKey []byte) (data map[string][]byte, err error) {
 	if len(caKey) == 0 {
 		template := &x509.Certificate{Subject: pkix.Name{CommonName: "Tidemark CA"}, IsCA: true, KeyUsage: x509.KeyUsageCertSign}
@@ -99,7 +99,8 @@ func (c *certificateCmd) generate(caCert, caKey []byte) (data map[string][]byte,
 		}
 	}
 	leaf, key, err := issueCertificate(template, &ca)
-	// With the CA in the chain, servers trust each other while only one has a new certificate.
+	// The CA is appended to the certificate, so that replicas of the server still trust each other while only one has loaded the new
+	// certificate.
 	return map[string][]byte{corev1.TLSCertKey: append(leaf, caCert...), corev1.TLSPrivateKeyKey: key, "ca.crt": caCert, "ca.key": caKey}, err
 }
 

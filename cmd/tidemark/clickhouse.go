@@ -78,16 +78,19 @@ func (c *clickhouseCmd) password() (string, error) {
 	return password, nil
 }
 
-// serve runs ClickHouse until use returns. The context of use also ends when the listener fails.
+// serve runs the embedded ClickHouse, calls use with its address, and stops it when use returns. The context of use also ends when the
+// listener fails. flag is the name of the flag for c.Listen, for error messages.
 func (c *clickhouseCmd) serve(ctx context.Context, flag string, logger *slog.Logger, use func(ctx context.Context, address string) error) error {
+	// The package engine is the embedded ClickHouse. Install downloads its library if that is missing.
 	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}
-	limitHeap(heapShareBesideEngine)
+	limitHeap(heapShareBesideEngine) // ClickHouse shares the container's memory, so Go's heap gets less of it.
 	embedded, err := engine.Open(engine.Config{Directory: c.Data, User: c.User, Password: c.password})
 	if err != nil {
 		return err
 	}
+	// A sandbox limits what SQL statements can reach on this machine. It is incomplete if the kernel lacks a feature.
 	if err := embedded.Unconfined(); err != nil {
 		logger.WarnContext(ctx, "the embedded ClickHouse is not fully confined: protect it with a password", "cause", err)
 	}

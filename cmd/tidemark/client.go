@@ -45,7 +45,7 @@ func (f *clientFlags) withClient(ctx context.Context, call func(client *tidemark
 	return f.explain(ctx, call(client))
 }
 
-// forEach calls a function for one service after the other, and goes on after errors.
+// forEach calls a function for one service (a container of a workload) after the other. It goes on after errors, and returns them all.
 func (f *clientFlags) forEach(ctx context.Context, services []string, call func(client *tidemark.Client, service string) error) error {
 	return f.withClient(ctx, func(client *tidemark.Client) error {
 		var failures []error
@@ -66,8 +66,8 @@ func withSuggestion(ctx context.Context, client *tidemark.Client, service string
 	if status.Code(err) != codes.NotFound {
 		return err
 	}
-	// A service is named tenant/name. A name without a tenant is looked up in all tenants. Otherwise the most similar name of that tenant
-	// is suggested.
+	// A service is named tenant/name, where the tenant is by default its namespace. For "db", the services of that name in all tenants are
+	// suggested, because a pattern without a slash matches only the name. For "shop/bd", the most similar name in shop is suggested.
 	pattern := service
 	tenant, name, hasTenant := strings.Cut(service, "/")
 	if hasTenant {
@@ -76,7 +76,7 @@ func withSuggestion(ctx context.Context, client *tidemark.Client, service string
 	page, _ := client.ListRecommendations(ctx, &tidemarkv1.ListRecommendationsRequest{Filter: &tidemarkv1.Filter{Services: []string{pattern}}})
 	var known []string
 	for _, r := range page.GetRecommendations() {
-		known = append(known, strings.TrimPrefix(r.GetService(), tenant+"/"))
+		known = append(known, strings.TrimPrefix(r.GetService(), tenant+"/")) // Nearest compares the names without their tenant.
 	}
 	switch nearest := yamlfile.Nearest(name, known); {
 	case !hasTenant && len(known) > 0 && known[0] != service:
@@ -153,7 +153,7 @@ func isLocalTarget(target string) bool {
 // address returns the gRPC target of --server, which may be written as a URL.
 func (f *clientFlags) address() (address string, isHTTPS bool) {
 	u, err := url.Parse(f.Server)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return f.Server, false
 	}
 	return u.Host, u.Scheme == "https"
@@ -172,6 +172,7 @@ func (f *clientFlags) explain(ctx context.Context, err error) error {
 		return err
 	}
 	code, message := carrier.GRPCStatus().Code(), printable.Text(carrier.GRPCStatus().Message())
+	// Only Tidemark's server attaches a reason, and its messages are written for people. Other errors come from gRPC or from a proxy.
 	fromServer := tidemark.Reason(err) != tidemarkv1.ErrorReason_ERROR_REASON_UNSPECIFIED
 	switch {
 	case code == codes.Unauthenticated && f.Token == "" && f.TokenFile == "":
@@ -203,6 +204,7 @@ func explainConnection(message string) string {
 		return cause + ": the server does not use TLS"
 	case strings.Contains(cause, "looked like an HTTP/1.1 header"):
 		return "this is an HTTP port, such as that of the console: write the gRPC port, 8433 by default"
+	// A server with TLS closes a plain connection before it sends the first HTTP/2 frame, which gRPC calls the preface.
 	case strings.Contains(cause, "server preface") && !strings.Contains(cause, "tls:"):
 		return cause + ": it may need --tls"
 	default:

@@ -18,10 +18,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file formats recommendations for the tables of list, get, watch and savings. A recommendation has several sizes. The current size is
-// what the service has, and the recommended size is what it should have. The target is the part of that change to apply now, so a
-// recommended size that is not the target is held back. A provisional size is an estimate that is never applied, such as for a service that
-// is too new to be scaled down.
+// This file formats recommendations for the tables of list, get, watch and savings. A recommendation is for one service, which is a
+// container of a workload, and has several sizes. The current size is what the service has, and the recommended size is what it should
+// have. The target is the part of that change to apply now, so a recommended size that is not the target is held back. A provisional size
+// is an estimate that is never applied, such as for a service that is too new to be scaled down. An amount of 0 means that it is not set.
 
 var recommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"SERVICE", (*tidemarkv1.Recommendation).GetService},
@@ -60,15 +60,17 @@ var wideRecommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"AGENT-SAYS", formatAgentRefusal},
 }
 
-// formatState returns the state of a recommendation, or GONE for a service that has left a watch.
+// formatState returns the state of a recommendation. A watch prints a service that was removed as a recommendation without a state, which
+// is shown as GONE.
 func formatState(r *tidemarkv1.Recommendation) string {
 	return cmp.Or(r.GetSummary().GetState(), "GONE")
 }
 
-// formatAgentRefusal returns the message with which an agent has refused or deferred the present target, or a part of it. It also returns
-// the agent's message if that says that a replica is missing or cannot get its size. Otherwise it returns a dash.
+// formatAgentRefusal returns the message with which an agent, the program that applies recommendations, has refused or deferred the present
+// target or a part of it. It also returns a message that says that a replica is missing or cannot get its size. Otherwise it returns a
+// dash.
 func formatAgentRefusal(r *tidemarkv1.Recommendation) string {
-	report := model.AsReported(r.GetScalingReport())
+	report := model.AsReported(r.GetScalingReport()) // with the agent's own outcome, which the server may have overruled
 	if model.LacksReplicas(r) {
 		return orDash(report.GetMessage())
 	}
@@ -84,10 +86,11 @@ func reasonCodes(r *tidemarkv1.Recommendation) string {
 	var codes []string
 	for _, why := range model.Reasons(r) {
 		code := why.GetCode()
+		// Name what keeps the agent from applying the target, such as a ResourceQuota.
 		if code == reason.Constrained {
 			code += "(" + model.Constraint(r) + ")"
 		}
-		if !slices.Contains(codes, code) { // CPU and memory often have the same
+		if !slices.Contains(codes, code) { // CPU and memory often have the same reason.
 			codes = append(codes, code)
 		}
 	}
@@ -97,8 +100,8 @@ func reasonCodes(r *tidemarkv1.Recommendation) string {
 // formatChange formats the current amount of a resource, and the target if that differs: "2→4".
 func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	current, target := model.SizeFromAPI(r.GetCurrent()).Get(resource), model.SizeFromAPI(r.GetTarget()).Get(resource)
-	isAsleep := r.GetCurrent() != nil && r.GetCurrent().GetReplicas() == 0
-	if resource == size.Replicas && isAsleep {
+	isScaledToZero := r.GetCurrent() != nil && r.GetCurrent().GetReplicas() == 0
+	if resource == size.Replicas && isScaledToZero {
 		return "0"
 	}
 	if target == 0 || target == current {
@@ -107,7 +110,8 @@ func formatChange(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	return report.FormatAmount(resource, current) + "→" + report.FormatAmount(resource, target)
 }
 
-// formatChangeOrHeld is like formatChange. Without a target, it shows in parentheses what is held back, "4→(2)", or provisional, "4→(~2)".
+// formatChangeOrHeld is like formatChange. If the target leaves the resource as it is, it shows in parentheses the amount that is held
+// back, "4→(2)", or provisional, "4→(~2)".
 func formatChangeOrHeld(r *tidemarkv1.Recommendation, resource size.Resource) string {
 	text := formatChange(r, resource)
 	if held, _ := heldAmount(r, resource); held != "" {
@@ -119,12 +123,12 @@ func formatChangeOrHeld(r *tidemarkv1.Recommendation, resource size.Resource) st
 // formatCPU is like formatChangeOrHeld. It marks temporary CPU, which a service gets only for a surge of load, and adds the limit if that
 // changes without the request. The cell has no spaces: "1→2,temporary", "500m,limit:1→2,temporary".
 func formatCPU(r *tidemarkv1.Recommendation) string {
-	text, lasting := formatChangeOrHeld(r, size.CPU), model.Lasting(r)
+	text, lasting := formatChangeOrHeld(r, size.CPU), model.Lasting(r) // lasting is r without the temporary CPU.
 	request, limit := r.GetTarget().GetCpuMillis(), r.GetTargetLimits().GetCpuMillis()
 	extraRequest, extraLimit := request > lasting.GetTarget().GetCpuMillis(), limit > lasting.GetTargetLimits().GetCpuMillis()
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && request == r.GetCurrent().GetCpuMillis()
-	lendsOnlyLimit := extraLimit && !extraRequest
-	if movesOnlyLimit || lendsOnlyLimit {
+	onlyLimitIsTemporary := extraLimit && !extraRequest
+	if movesOnlyLimit || onlyLimitIsTemporary {
 		text += ",limit:" + formatLimitChange(size.CPU, r.GetCurrentLimits(), r.GetTargetLimits())
 	}
 	if extraRequest || extraLimit {
@@ -178,9 +182,10 @@ func formatEstimate(s savings.Sized, resource size.Resource) string {
 	return formatChange(r, resource)
 }
 
-// formatTotalChange formats what all replicas of a service would get more or less: "-1.5 cores, +56Mi". An amount that comes from a
-// provisional size has a tilde, because the sums leave it out.
+// formatTotalChange formats what all replicas of a service together would get more or less: "-1.5 cores, +56Mi". An amount that comes from
+// a provisional size has a tilde, because the totals of the report leave it out.
 func formatTotalChange(s savings.Sized) string {
+	// saved includes provisional sizes, and counted does not. A positive saving is printed as a reduction.
 	saved, counted := savings.EstimatedTotals(s).Saved(), savings.TotalsOf(s).Saved()
 	sign := func(saved, counted float64) (prefix string) {
 		if saved != counted {
@@ -205,11 +210,11 @@ func formatTotalChange(s savings.Sized) string {
 // of its own. The text follows the number of the service's own replicas.
 func formatGroups(r *tidemarkv1.Recommendation) (text string) {
 	for _, g := range r.GetGroups() {
-		switch has, gets := g.GetCurrent().GetReplicas(), g.GetTarget().GetReplicas(); {
-		case has != gets:
-			text += fmt.Sprintf("+%s:%d→%d", g.GetName(), has, gets)
-		case has > 0:
-			text += fmt.Sprintf("+%s:%d", g.GetName(), has)
+		switch current, target := g.GetCurrent().GetReplicas(), g.GetTarget().GetReplicas(); {
+		case current != target:
+			text += fmt.Sprintf("+%s:%d→%d", g.GetName(), current, target)
+		case current > 0:
+			text += fmt.Sprintf("+%s:%d", g.GetName(), current)
 		}
 	}
 	return text

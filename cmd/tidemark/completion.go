@@ -68,8 +68,10 @@ func (c *completeCmd) Run(ctx context.Context, stdout io.Writer, app *kong.Kong)
 		return nil
 	}
 	before, last := c.Words[:len(c.Words)-1], c.Words[len(c.Words)-1]
+	// Follow the earlier words through kong's tree of commands, to find the command that is being typed. The value of --server is kept,
+	// because the names of services are completed by asking that server.
 	command := app.Model.Node
-	var flag *kong.Flag // whose value comes next
+	var flag *kong.Flag // the flag whose value is the next word, or nil
 	for _, word := range before {
 		if flag != nil {
 			if flag.Name == "server" {
@@ -84,6 +86,7 @@ func (c *completeCmd) Run(ctx context.Context, stdout io.Writer, app *kong.Kong)
 	}
 	lines := ""
 	for _, word := range c.complete(ctx, command, flag, last) {
+		// Names come from the server. One with control characters is left out, as the shell would print it unescaped.
 		if strings.HasPrefix(word, last) && printable.Text(word) == word {
 			lines += word + "\n"
 		}
@@ -123,7 +126,8 @@ func (c *completeCmd) services(ctx context.Context, prefix string) []string {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	pattern := prefix + "*"
-	// A service is named tenant/name, and a pattern without a slash matches only the name. The prefix may also begin a tenant.
+	// A service is named tenant/name, and a pattern without a slash matches only the name. The prefix "sh" may also be the start of a
+	// tenant such as shop, so the request has both "sh*/*" and "sh*".
 	if !strings.Contains(prefix, "/") {
 		pattern += "/*"
 	}

@@ -24,7 +24,7 @@ import (
 // such as tls, and believe that it protects a server. So a command that listens on a port warns when it ignores a security flag.
 var (
 	servingCommands = []string{"server", "up", "clickhouse", "demo"}
-	securityFlags   = []string{"token", "tls", "clickhouse-password", "clickhouse-tls", "clickhouse-ca"} // prefixes
+	securityFlags   = []string{"token", "tls", "clickhouse-password", "clickhouse-tls", "clickhouse-ca"} // prefixes of flag names
 )
 
 // config is a kong.Resolver that takes flags from config files. The command line and the environment come first.
@@ -53,6 +53,8 @@ func (c *config) load(ctx *kong.Context) error {
 	c.flags, c.settings = map[string][]*kong.Flag{}, map[string]setting{}
 	c.addFlags(ctx.Model.Node)
 	serves := slices.Contains(servingCommands, ctx.Command())
+	// A missing default file is normal, and a client also ignores one that it may not read. A serving command must not start without the
+	// security settings of a file that exists. If even Stat fails, it is unknown whether there is a file, so there is only a warning.
 	switch err := c.read(defaultConfigFile()); {
 	case serves && errors.Is(err, fs.ErrPermission):
 		if _, statErr := os.Stat(defaultConfigFile()); statErr == nil {
@@ -109,6 +111,7 @@ func (c *config) read(file string) error {
 			r.FailAt(pair.Key.Place(), "", fmt.Sprintf("no command has a flag --%s: %s", pair.Key.Path, suggestFlag(name, names)))
 		case slices.Contains([]string{"config", "help", "version"}, name):
 			r.Failf(pair.Key, "has no effect in a config file: give --%s on the command line", name)
+		// The second file overrides the first, but not with a key that has no value.
 		case !isSet || !pair.Value.IsNull():
 			c.settings[name] = setting{
 				value: readFlagValue(r, pair.Value, c.flags[name]),
@@ -158,6 +161,7 @@ func readFlagValue(r *yamlfile.Reader, n yamlfile.Node, flags []*kong.Flag) any 
 // checkSecurity adds a warning for each security setting that has no effect on the command.
 func (c *config) checkSecurity(ctx *kong.Context) {
 	for _, name := range slices.Sorted(maps.Keys(c.settings)) {
+		// "policy:" without a file gets a warning too, because the server would silently use the built-in policy.
 		isEmptyPolicy := name == "policy" && c.settings[name].value == nil
 		if !isEmptyPolicy && !slices.ContainsFunc(securityFlags, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 			continue
@@ -179,6 +183,7 @@ func (*config) Validate(*kong.Application) error { return nil }
 func (c *config) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
 	for _, name := range flag.Envs {
 		if value := os.Getenv(name); value != "" {
+			// kong applies the environment variable by itself. If its value is meant for another command, override it with the default.
 			if flag.HasDefault && c.isForOtherCommand(flag, value) {
 				return flag.Default, nil
 			}
@@ -190,6 +195,7 @@ func (c *config) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, e
 	if s.value == nil || c.isForOtherCommand(flag, s.value) || flag.Tag.Get("config") == "-" {
 		return nil, nil
 	}
+	// Booleans are spelled as in Tidemark's other YAML files.
 	var on yamlfile.Bool
 	if flag.IsBool() && on.Set(fmt.Sprint(s.value)) == nil {
 		return bool(on), nil
@@ -218,6 +224,7 @@ func checkFlagValue(flag *kong.Flag, value any) error {
 		return err
 	}
 	if !flag.IsSlice() {
+		// A single value is checked as a list of one.
 		target = reflect.ValueOf([]any{target.Interface()})
 	}
 	for _, item := range target.Seq2() {

@@ -20,6 +20,7 @@ platform that resizes them, and has a service OOM-killed every minute. Processes
 
 // Run shows the demo.
 func (c *demoCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
+	// Download the library of the embedded ClickHouse if it is missing.
 	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}

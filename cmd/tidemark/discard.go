@@ -14,8 +14,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// discardCmd is `tidemark discard`. It makes the server ignore the data that a faulty source has reported in some period, such as OOM kills
-// that never happened.
+// discardCmd is `tidemark discard`. It makes the server ignore wrong data from some period, such as OOM kills that never happened. The data
+// comes from a source, which is a process that collects it, and is about services, each of which is one container of a workload.
 type discardCmd struct {
 	Services []string `arg:"" name:"service" help:"Services or patterns such as 'prod/*', with their sidecars."`
 	Since    moment   `required:"" placeholder:"TIME" help:"Start of the period: a time such as 2026-12-24T18:00:00Z, or a duration before now such as 2h."`
@@ -26,7 +26,7 @@ type discardCmd struct {
 	clientFlags
 }
 
-// Help says what follows.
+// Help is shown after the flags.
 func (*discardCmd) Help() string {
 	return `It takes back signals, settings of engines, outside advice, and the page cache of each hour that the period touches.
 Targets that they have raised are withdrawn at once. Services that already got more memory are scaled down as their
@@ -64,6 +64,8 @@ func (c *discardCmd) Run(ctx context.Context, stdout io.Writer) error {
 	})
 }
 
+// describeDiscarded lists the counts that are not 0. Signals are events such as OOM kills, settings are the configured sizes of caches or
+// heaps, advice comes from an external recommender, and a slot is ten minutes of usage.
 func describeDiscarded(r *tidemarkv1.DiscardSignalsResponse) string {
 	var parts []string
 	add := func(count int64, what string) {

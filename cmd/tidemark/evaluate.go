@@ -11,8 +11,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file has `tidemark evaluate` and `tidemark enqueue`. Both make the server evaluate services, which computes new recommendations for
-// them. evaluate waits for the results, and enqueue does not.
+// This file has `tidemark evaluate` and `tidemark enqueue`. Both make the server evaluate services (containers of workloads), which
+// computes new recommendations for them. evaluate waits for the results, and enqueue does not.
 
 // evaluateCmd evaluates services now.
 type evaluateCmd struct {
@@ -75,7 +75,7 @@ func evaluate(
 			case <-time.After(delay):
 			}
 			notes.printf("waiting for the server to evaluate %s (Ctrl-C stops waiting)", request.GetService())
-			status, _ := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{}) // the evaluation reports errors
+			status, _ := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{}) // If the server is unreachable, Evaluate fails too.
 			for _, problem := range status.GetProblems() {
 				notes.printf("  %s", problem)
 			}

@@ -20,7 +20,8 @@ import (
 )
 
 // explainCmd is `tidemark explain`, which says why services have their recommendations. This file prints the short form, and
-// explain_verbose.go the form for --verbose.
+// explain_verbose.go the form for --verbose. A service is one container of a workload. Its recommended size is what it should have, and its
+// target is the part of that change to apply now.
 type explainCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
 	Output   string   `short:"o" default:"text" enum:"text,json,yaml" help:"Output format: ${enum}."`
@@ -46,7 +47,8 @@ func (c *explainCmd) Run(ctx context.Context, stdout io.Writer, notes notes) err
 	})
 }
 
-// printSentences begins an explanation with the state, the cause for each resource, and the advice.
+// printSentences begins an explanation with the state, the cause for each resource, and the advice, which is what only the service's owner
+// can change, such as a smaller heap.
 func printSentences(out io.Writer, r *tidemarkv1.Recommendation) {
 	summary := r.GetSummary()
 	printLine(out, "%s (%s): %s", r.GetService(), summary.GetState(), summary.GetSentence())
@@ -58,14 +60,15 @@ func printSentences(out io.Writer, r *tidemarkv1.Recommendation) {
 	}
 }
 
-// printSummary prints the short explanation: the state and its causes, the sizes that should change, what agents have reported, the holds
-// and pins, and the team's settings.
+// printSummary prints the short explanation: the state and its causes, the sizes that should change, and what the agents that apply them
+// have reported. It ends with what people have set: overrides, which stop all changes or fix a size, and the team's annotations.
 func printSummary(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error {
 	out := bufio.NewWriter(stdout)
 	r := response.GetRecommendation()
 	printSentences(out, r)
 	printDifferences(out, r)
 	printGroups(out, r.GetGroups())
+	// A DaemonSet can be sized separately for each node pool. Each pool is then a service of its own, named SERVICE@POOL.
 	if pools := kube.SplitOf(r.GetLabels()).Pools; len(pools) > 0 {
 		main, _ := model.MainService(r.GetService(), r.GetWorkload())
 		printLine(out, "  This is the size for all pods. To see that of a node pool, explain %s with one of %s.", model.PoolService(main, "POOL"), strings.Join(pools, ", "))
@@ -74,7 +77,8 @@ func printSummary(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error
 		printLine(out, "  Last change, on %s: %s", recommender.Date(last.GetChangeTime().AsTime()), last.GetSentence())
 	}
 	for _, step := range response.GetSteps() {
-		// The summary at the top quotes only a part of these steps, or nothing of them.
+		// The steps say how the recommendation came about. These two tell what the agent has reported, and what keeps it from applying the
+		// target, such as a quota. The summary at the top quotes them only in part, or not at all.
 		if step.GetName() == "agent" || step.GetName() == "constraint" {
 			printLine(out, "  %s: %s", step.GetName(), step.GetText())
 		}
@@ -98,6 +102,7 @@ func printDifferences(out io.Writer, r *tidemarkv1.Recommendation) {
 		rows.Add("  "+name, current, recommended, target)
 	}
 	for _, resource := range size.Resources {
+		// An amount of 0 is not set, and the current one stays.
 		request := func(s *tidemarkv1.Size) string {
 			return sentence.FormatAmount(resource, cmp.Or(model.SizeFromAPI(s).Get(resource), model.SizeFromAPI(r.GetCurrent()).Get(resource)))
 		}
@@ -105,6 +110,7 @@ func printDifferences(out io.Writer, r *tidemarkv1.Recommendation) {
 			return sentence.FormatAmount(resource, model.LimitsFromAPI(l).Get(resource))
 		}
 		current, recommended := request(r.GetCurrent()), request(r.GetRecommended())
+		// A provisional size is an estimate that is not applied, such as for a service that is too new to be scaled down.
 		if recommended == current && request(r.GetProvisional()) != current {
 			recommended = "about " + request(r.GetProvisional())
 		}

@@ -14,9 +14,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file prints the long form of an explanation, for `tidemark explain --verbose` and `tidemark scan --explain`. It shows how the
-// policy's rule has computed each amount from the usage, and lists the floors. A floor is the least that a service should have for one
-// cause, such as a past OOM kill.
+// This file prints the long form of an explanation, for `tidemark explain --verbose` and `tidemark scan --explain`. It shows how each
+// amount of a service (one container of a workload) was computed from the usage, and lists the floors. A floor is the least that a service
+// should have for one cause, such as a past OOM kill.
 
 // printExplanation prints the state and its causes, all sizes, the steps of the computation and the floors.
 func printExplanation(stdout io.Writer, response *tidemarkv1.EvaluateResponse) error {
@@ -50,6 +50,8 @@ func printExplanation(stdout io.Writer, response *tidemarkv1.EvaluateResponse) e
 	printTemporaryCPU(out, r)
 	printGroups(out, r.GetGroups())
 	printTeamSettings(out, teamSettingsOf(response))
+	// A step is one part of the computation. A step that is named after a resource and has lines of arithmetic goes into a table. The other
+	// steps are printed below the table, as text.
 	var steps report.Table
 	var others []*tidemarkv1.Step
 	for _, step := range response.GetSteps() {
@@ -64,6 +66,7 @@ func printExplanation(stdout io.Writer, response *tidemarkv1.EvaluateResponse) e
 	for _, step := range others {
 		printLine(out, "  %s: %s", step.GetName(), step.GetText())
 	}
+	// Print the reasons that no step has quoted.
 	for _, reason := range r.GetReasons() {
 		if !slices.ContainsFunc(response.GetSteps(), func(s *tidemarkv1.Step) bool { return strings.Contains(s.GetText(), reason.GetMessage()) }) {
 			printLine(out, "  %s: %s", reason.GetCode(), reason.GetMessage())
@@ -76,6 +79,7 @@ func printExplanation(stdout io.Writer, response *tidemarkv1.EvaluateResponse) e
 // printTemporaryCPU prints the CPU of a service without the temporary CPU that it has for a surge of load. It also prints the startup
 // boost, which is extra CPU for new pods.
 func printTemporaryCPU(out io.Writer, r *tidemarkv1.Recommendation) {
+	// Lasting returns r itself if it has no temporary CPU, and otherwise a copy without that CPU.
 	if lasting := model.Lasting(r); lasting != r {
 		printLine(out, "  without temporary CPU: request %s, limit %s", formatChangeOrHeld(lasting, size.CPU), report.FormatLimit(size.CPU, lasting.GetTargetLimits()))
 	}
@@ -93,7 +97,7 @@ func printTemporaryCPU(out io.Writer, r *tidemarkv1.Recommendation) {
 	printLine(out, "  startup boost: %s, until %s", amount, until)
 }
 
-// printFloors lists the floors in force, and marks the one that decides each resource.
+// printFloors lists the floors in force. A star marks a floor that sets the recommended amount of its resource.
 func printFloors(out io.Writer, floors []*tidemarkv1.Floor) {
 	if len(floors) == 0 {
 		return

@@ -53,11 +53,13 @@ func (c *exportCmd) Run(ctx context.Context, command *kong.Context, stdout io.Wr
 	if err := c.chooseSource(command); err != nil {
 		return err
 	}
+	// The package export does the work. This file only checks the flags, and chooses where the sizes come from.
 	sizes := export.Export{
 		Services: c.Services, Selector: c.Selector, Namespaces: c.Namespace, Cluster: c.Cluster,
 		MinChangePercent: float64(c.MinChange), All: c.All, Check: c.Check, OmitNamespace: c.NoNamespace,
 		Stdout: stdout, Stderr: notes.stderr,
 	}
+	// A description says where an operator's custom resource has the requests and limits of its pods.
 	for _, name := range c.Operator {
 		kind, err := operator.Load(name)
 		if err != nil {
@@ -107,9 +109,9 @@ func (c *exportCmd) checkWriteFlags(command *kong.Context) error {
 	return nil
 }
 
-// chooseSource decides whether the export asks a server or makes a scan. Only a Prometheus on the command line selects a scan. A URL in the
-// environment or in a config file is probably meant for `tidemark source prometheus`, and is dropped, because a scan would ignore the
-// server's policy and holds.
+// chooseSource decides whether the export asks a server or makes a scan. Only a Prometheus that is typed on the command line selects a
+// scan. A Prometheus URL (c.URL) in the environment or in a config file is probably meant for `tidemark source prometheus`. It is dropped,
+// because a scan would ignore the server's policy, and the holds by which people have stopped the changes of a service.
 func (c *exportCmd) chooseSource(command *kong.Context) error {
 	given := slices.DeleteFunc([]string{"server", "prometheus-url", "prometheus-service"}, func(flag string) bool { return !isTyped(command, flag) })
 	if len(given) > 1 {
@@ -121,7 +123,8 @@ func (c *exportCmd) chooseSource(command *kong.Context) error {
 	c.URL = nil
 	for _, flag := range command.Flags() {
 		if flag.Name == "engine" && c.Write != "" {
-			continue // --write needs the descriptions of engines too, to read manifests.
+			// --engine describes a database or runtime, such as a JVM. --write needs that to read manifests, also without a scan.
+			continue
 		}
 		if flag.Group != nil && flag.Group.Key == "Prometheus" && isTyped(command, flag.Name) {
 			return fmt.Errorf("--%s is only for a scan: add --prometheus-url or --prometheus-service, or leave it out to ask the server", flag.Name)
@@ -132,11 +135,12 @@ func (c *exportCmd) chooseSource(command *kong.Context) error {
 
 // withSource calls use with a client of the server, or of a scan.
 func (c *exportCmd) withSource(ctx context.Context, notes notes, use func(*tidemark.Client) error) error {
-	if c.URL == nil && c.Service == "" {
+	if c.URL == nil && c.Service == "" { // neither --prometheus-url nor --prometheus-service
 		return c.withClient(ctx, use)
 	}
 	// The scan has to read labels, because a label may put a service on hold, which stops all its changes.
-	input, err := c.prometheusInput(ctx, true, notes)
+	const needsLabels = true
+	input, err := c.prometheusInput(ctx, needsLabels, notes)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,8 @@ import (
 
 // This file has the types and checks for flag values that several commands share.
 
-// enumWord is an enum's value as people type it, in any case. The flag's tag lists the values.
+// enumWord is the value of a flag for a protobuf enum, which people may type in upper or lower case. The library kong, which parses the
+// command line, checks it against the flag's tag enum.
 type enumWord string
 
 // UnmarshalText makes "no-data" and "NO_DATA" the same.
@@ -44,7 +45,7 @@ func readURL(flag *kong.DecodeContext, target reflect.Value) error {
 		return err
 	}
 	address, err := url.Parse(text)
-	if err != nil || address.Host == "" || address.Scheme != "http" && address.Scheme != "https" {
+	if err != nil || address.Host == "" || (address.Scheme != "http" && address.Scheme != "https") {
 		return fmt.Errorf("%q is not the URL of an HTTP server: write one such as http://localhost:9090", text)
 	}
 	target.Set(reflect.ValueOf(address))

@@ -22,8 +22,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// historyCmd is `tidemark history`. For one service, it lists resizes, signals (events such as an OOM kill), the reports of agents, and the
-// holds and pins with which people have overridden Tidemark. For a pattern, it lists the resizes of all matching services.
+// historyCmd is `tidemark history`. For one service (a container of a workload), it lists resizes, signals (events such as an OOM kill),
+// the reports of the agents that apply recommendations, and overrides. An override is a person's decision: a hold stops all changes, and a
+// pin sets a size. For a pattern, it lists the resizes of all matching services.
 type historyCmd struct {
 	Service string        `arg:"" placeholder:"TENANT/NAME" help:"A service, such as prod/orders-db, a pattern such as 'shop/*', or '*' for all."`
 	Since   moment        `env:"-" config:"-" placeholder:"TIME" help:"Where to begin, in place of --period: a time, or a duration before now such as 1h."`
@@ -73,15 +74,16 @@ func (c *historyCmd) period() (time.Duration, error) {
 	switch {
 	case period < 0:
 		return 0, errors.New("--since is in the future: write an earlier time, or a duration before now such as 1h")
-	case period > recommender.SignalLifetime:
+	case period > recommender.SignalLifetime: // 90 days
 		return 0, errors.New("--since is more than 90 days ago, and no history is kept for longer")
 	default:
 		return max(period, time.Minute), nil
 	}
 }
 
-// isPattern reports whether a text is a pattern, as opposed to the name of one service. A name such as db[0] has wildcard characters too.
-// If such a text does not match itself, it counts as a name when the server has a service of that name.
+// isPattern reports whether a text is a pattern, as opposed to the name of one service. A text such as "shop/*" matches itself, so as a
+// pattern it also finds a service of that very name. "db[0]" does not: as a pattern, it matches only "db0". Such a text counts as a name if
+// the server has a service of that name.
 func isPattern(ctx context.Context, client *tidemark.Client, text string) bool {
 	if !strings.ContainsAny(text, nameglob.Wildcards) {
 		return false
@@ -100,10 +102,11 @@ func (c *historyCmd) printEvents(ctx context.Context, client *tidemark.Client, p
 		return err
 	}
 	if c.Output != "text" {
-		history.Usage = nil
+		history.Usage = nil // This command lists events, and not samples of usage.
 		return printEncoded(stdout, c.Output, history)
 	}
 	events := slices.Concat(overrideEvents(history), signalEvents(history), resizeEvents(history), reportEvents(history))
+	// Drop events from before the period, but keep people's decisions: a hold that was made earlier may last into the period.
 	events = slices.DeleteFunc(events, func(e event) bool { return e.time.Before(history.GetStartTime().AsTime()) && e.kind != "decision" })
 	slices.SortStableFunc(events, func(a, b event) int { return a.time.Compare(b.time) })
 	if len(events) == 0 {
@@ -126,7 +129,7 @@ const routineKind = "routine"
 
 // foldRoutine replaces each run of consecutive routine resizes by the last of them, whose text then says how many there were.
 func foldRoutine(events []event) (folded []event) {
-	first := 0
+	first := 0 // the index at which the present run began
 	for i, e := range events {
 		if e.kind == routineKind && i+1 < len(events) && events[i+1].kind == routineKind {
 			continue
@@ -141,7 +144,7 @@ func foldRoutine(events []event) (folded []event) {
 
 // printResizes prints the changes of all services of the pattern, newest first.
 func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, period time.Duration, stdout io.Writer, notes notes) error {
-	if period > recommender.Window {
+	if period > recommender.Window { // 8 days
 		return errors.New("the history of a pattern reaches back 8 days at most: ask for less, or name one service")
 	}
 	listed, err := client.ListResizes(ctx, &tidemarkv1.ListResizesRequest{Services: c.Service, Period: durationpb.New(period), MaxResizes: 1000})
@@ -179,16 +182,18 @@ func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, 
 func overrideEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	for _, o := range history.GetOverrides() {
 		created, start, what := o.GetCreated().GetSignTime().AsTime(), o.GetStartTime().AsTime(), describeKind(o)
+		// The author has a column of its own, so the text is made from a copy without the author.
 		unsigned := &tidemarkv1.Override{
 			Kind: o.GetKind(), Size: o.GetSize(), AtLeast: o.GetAtLeast(), StartTime: o.GetStartTime(), EndTime: o.GetEndTime(),
 			Created: &tidemarkv1.Signature{Reason: o.GetCreated().GetReason()},
 		}
 		text := describeOverride(unsigned, created)
+		// An override that was made for a pattern names that pattern.
 		if o.GetService() == "" {
 			text = overrideSubject(o) + " is " + text
 		}
 		events = append(events, event{created, "decision", signer(o.GetCreated()), text})
-		last := history.GetEndTime().AsTime()
+		last := history.GetEndTime().AsTime() // the end of the history, or the release if there was one
 		if released := o.GetReleased(); released != nil {
 			last, text = released.GetSignTime().AsTime(), "released: no longer "+what
 			if released.GetReason() != "" {
@@ -225,9 +230,9 @@ func signalEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 }
 
 // reportEvents returns events for the replicas that agents have moved, and for the changes that they could not apply. The changes that they
-// did apply are listed as resizes. A refusal that an agent repeats for each new revision is listed only once.
+// did apply are listed as resizes. An agent repeats a refusal for each new version of the recommendation, but it is listed only once.
 func reportEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
-	var last string
+	var last string // the refusal that was listed last, unless a change was applied since
 	for _, report := range history.GetReports() {
 		at := report.GetReportTime().AsTime()
 		switch what := fmt.Sprintf("%s: %s", strings.ToLower(enumName(report.GetOutcome(), "SCALING_OUTCOME_")), report.GetMessage()); {
@@ -236,6 +241,8 @@ func reportEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 		case report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED:
 			last = ""
 		case report.GetConstraint() == model.NextRelease && what != last:
+			// Only new pods get this scale-down, because the running ones may not be restarted. That counts as a refusal, but nobody has to
+			// act on it, so the outcome is left out of the text.
 			events, last = append(events, event{at, "agent", report.GetAgent(), report.GetMessage()}), what
 		case model.IsRejection(report.GetOutcome()) && what != last:
 			events, last = append(events, event{at, "agent", report.GetAgent(), what}), what

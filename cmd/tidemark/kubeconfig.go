@@ -17,6 +17,6 @@ func loadKubeconfig(path, context string) (*rest.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the Kubernetes API server: %w", err)
 	}
-	config.Wrap(httpguard.Kubernetes)
+	config.Wrap(httpguard.Kubernetes) // Limits the size and the duration of responses.
 	return config, nil
 }

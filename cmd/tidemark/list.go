@@ -16,7 +16,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// listCmd is `tidemark list`, which prints the recommendations of all services that match its flags.
+// listCmd is `tidemark list`, which prints the recommendations of all services (containers of workloads) that match its flags.
 type listCmd struct {
 	filterFlags
 	Reason    string   `env:"-" placeholder:"CODE" help:"Only services that have this reason, such as COOL_DOWN."`
@@ -35,12 +35,14 @@ func (c *listCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger
 	if c.Watch {
 		return follow(ctx, c.clientFlags, c.outputFlags, c.filterFlags, stdout, logger, notes)
 	}
+	// The column PEAK shows the highest usage. A column is given only the recommendation, which lacks that, so it looks into this map of
+	// the present page.
 	peaks := map[*tidemarkv1.Recommendation]*tidemarkv1.Size{}
 	rows := newPrinter(stdout, c.outputFlags, recommendationColumns, append(slices.Clone(wideRecommendationColumns),
 		column[*tidemarkv1.Recommendation]{"PEAK", func(r *tidemarkv1.Recommendation) string {
 			return report.FormatAmount(size.CPU, model.SizeFromAPI(peaks[r]).CPUMillis) + "/" + report.FormatAmount(size.Memory, model.SizeFromAPI(peaks[r]).MemoryBytes)
 		}}))
-	var legend legend
+	var legend legend // explains the marks that the table turns out to have
 	err := c.withClient(ctx, func(client *tidemark.Client) error {
 		for page, err := range fleetcsv.Pages(ctx, client, c.request()) {
 			if err != nil {
@@ -79,11 +81,14 @@ func (c *listCmd) isSearch() bool {
 	return c.Reason != "" || c.Attention || c.Sort != "NAME"
 }
 
+// request returns the search for the flags. With DiscountRescued, a service that has already been given more memory after an OOM kill does
+// not need attention for that kill.
 func (c *listCmd) request() *tidemarkv1.SearchServicesRequest {
 	request := &tidemarkv1.SearchServicesRequest{
 		Filter: c.reportFilter(), Reason: strings.ToUpper(c.Reason), DiscountRescued: true,
 		Order: tidemarkv1.ServiceOrder(tidemarkv1.ServiceOrder_value["SERVICE_ORDER_"+string(c.Sort)]),
 	}
+	// --attention selects every cause for attention that the enum has. The value 0 is UNSPECIFIED.
 	for value := range tidemarkv1.Attention_name {
 		if c.Attention && value > 0 {
 			request.Attention = append(request.Attention, tidemarkv1.Attention(value))

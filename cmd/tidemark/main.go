@@ -1,4 +1,5 @@
-// Command tidemark contains the server, its sources and agents, and the command-line client.
+// Command tidemark contains the server, which computes recommendations, the sources that collect its data, the agents that apply the
+// recommendations, and the command-line client.
 package main
 
 import (
@@ -84,7 +85,7 @@ type cli struct {
 
 	ShowVersion kong.VersionFlag `name:"version" env:"-" group:"Global" help:"Show the version of this program."`
 
-	config config
+	config config // the flags from config files
 }
 
 // BeforeResolve is called by kong once the command and --config are known.
@@ -108,6 +109,7 @@ func main() {
 // run runs the command that the arguments name, prints its error and returns the exit status.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	var flags cli
+	// kong would call os.Exit after --help or --version. Here it only sets exited, so that run always returns.
 	exited := false
 	parser, err := newParser(&flags, kong.Writers(stdout, stderr), kong.Exit(func(int) { exited = true }))
 	if err != nil {
@@ -125,6 +127,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if err != nil {
 		return fail(stderr, err)
 	}
+	// kong passes the bound values to the parameters of a command's Run method, by their types.
 	command.BindTo(ctx, (*context.Context)(nil))
 	command.BindTo(stdout, (*io.Writer)(nil))
 	logger := newLogger(stderr, flags.LogLevel, flags.LogFormat)
@@ -133,7 +136,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	for _, warning := range flags.config.warnings {
 		logger.WarnContext(ctx, "a security setting may be missing", "cause", warning)
 	}
-	limitHeap(heapShare)
+	limitHeap(heapShare) // Derives GOMEMLIMIT from the container's memory limit.
 	err = command.Run()
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		if group := command.Selected().ClosestGroup(); group != nil && group.Key == "run" {
@@ -174,7 +177,8 @@ func newParser(flags *cli, options ...kong.Option) (*kong.Kong, error) {
 	)...)
 }
 
-// formatHelp adds the default of a flag that shows a placeholder instead.
+// formatHelp returns the help text of a flag. kong shows a default as --flag=VALUE, but not if the flag has a placeholder. In that case,
+// formatHelp appends the default to the text.
 func formatHelp(value *kong.Value) string {
 	if value.Flag == nil || value.Flag.PlaceHolder == "" || value.Default == "" {
 		return value.Help

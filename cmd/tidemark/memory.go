@@ -9,14 +9,15 @@ import (
 
 // This file tunes Go's garbage collector for Tidemark's own processes.
 
-// These are the shares of a container's memory limit that Go's heap may take before garbage is collected more often. The embedded
-// ClickHouse reads the limit by itself, and refuses queries that would exceed it.
+// These are the shares of a container's memory limit that Go's heap may take before garbage is collected more often. heapShareBesideEngine
+// is for a process that also runs the embedded ClickHouse, whose memory is outside Go's heap. ClickHouse reads the container's limit by
+// itself, and refuses queries that would exceed it.
 const (
 	heapShare             = 0.85
 	heapShareBesideEngine = 0.45
 )
 
-// These are the percentages for collectSooner. A server makes more garbage than an agent.
+// These are the values of GOGC for collectSooner. The server makes more garbage than an agent, which only applies its recommendations.
 const (
 	serverGCPercent = 50
 	agentGCPercent  = 33

@@ -15,13 +15,14 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// monitorFlags are the flags by which every source and agent serves its metrics and probes. The flag is not named like the server's
-// --http-listen, because that may be set in a config file or an environment that they share with the server.
+// monitorFlags are the flags by which every source (which collects data) and agent (which applies recommendations) serves its metrics and
+// probes. The flag is not named --http-listen like the server's. A config file or an environment that they share with the server may set
+// that flag, and all would then try to listen on one port.
 type monitorFlags struct {
 	MetricsListen string `placeholder:"HOST:PORT" help:"Address to listen on for /metrics, /healthz and /readyz. Off by default."`
 
-	shared          *prometheus.Registry // set by `tidemark up`, whose server serves the metrics of all components
-	startsAsStandby bool                 // set by an agent that has to be elected first
+	shared          *prometheus.Registry // set by `tidemark up`, which runs several components and serves all their metrics
+	startsAsStandby bool                 // set by an agent with leader election; it reports nothing until it is the leader
 }
 
 // withMonitor runs a source or an agent, and meanwhile reports its problems and serves its metrics and probes.

@@ -15,7 +15,8 @@ type namespaceFlag struct {
 	Namespace string `short:"n" env:"-" config:"-" placeholder:"TENANT" help:"Only the services of this tenant, which by default is their namespace."`
 }
 
-// AfterApply is called by kong.
+// AfterApply is called by kong, the parser of the command line, once all values are set. It rewrites the command's first argument through
+// reflection. That argument is a []string in some commands, and a string in others.
 func (f *namespaceFlag) AfterApply(command *kong.Context) error {
 	if f.Namespace == "" {
 		return nil

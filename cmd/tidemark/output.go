@@ -40,11 +40,11 @@ type printer[M proto.Message] struct {
 	out     io.Writer
 	format  string
 	columns []column[M]
-	titled  bool
+	titled  bool // the row of titles has been added
 	table   report.Table
 }
 
-// newPrinter returns a printer of tables with the given columns; the second ones only show in wide tables.
+// newPrinter returns a printer for the format in flags. With -o wide, a table has the columns in wide after the others.
 func newPrinter[M proto.Message](out io.Writer, flags outputFlags, columns, wide []column[M]) *printer[M] {
 	if flags.Output == "wide" {
 		columns = slices.Concat(columns, wide)
@@ -80,6 +80,7 @@ func (p *printer[M]) print(message M) error {
 		cells[i] = column.cell(message)
 	}
 	p.table.Add(cells...)
+	// Rows are collected so that their columns can be aligned. A long table is printed in parts, so that it is not all kept in memory.
 	if p.table.Len() < 1000 {
 		return nil
 	}
@@ -122,8 +123,8 @@ func printEncoded(out io.Writer, format string, message proto.Message) error {
 	return err
 }
 
-// printLine prints one line, escaped. Names, labels and messages come from outside, so all text for people goes through
-// printLine, fail or a table. JSON goes through a printable.JSONWriter.
+// printLine prints one line, with its control characters escaped. Names, labels and messages come from outside, and could otherwise send
+// commands to the terminal. So all text for people goes through printLine, fail or a table, and JSON through a printable.JSONWriter.
 func printLine(out io.Writer, format string, args ...any) { printable.Line(out, format, args...) }
 
 // fail prints the error of a command, escaped, and returns the exit status. Further lines are indented, so that none of them can be
@@ -169,7 +170,7 @@ func isTerminal(out io.Writer) bool {
 // notes prints hints for people on standard error, so that they stay out of a command's result.
 type notes struct{ stderr io.Writer }
 
-// ProvideNotes is called by kong for commands that take notes.
+// ProvideNotes is called by kong, the parser of the command line, for each command whose Run method has a parameter of the type notes.
 func (*cli) ProvideNotes(command *kong.Context) notes { return notes{command.Stderr} }
 
 func (n notes) printf(format string, args ...any) { printLine(n.stderr, format, args...) }

@@ -21,11 +21,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the commands hold, pin and release. A hold stops all changes of a service, and a pin gives it a size that a person has
-// chosen. Both are overrides, which last until their end time or until somebody releases them.
+// This file has the commands hold, pin and release. A hold stops all changes of a service (one container of a workload), and a pin gives it
+// a size that a person has chosen. Both are overrides, which last until their end time or until somebody releases them.
 
 // decisionFlags are the flags of all commands that create or end overrides. An environment variable or a config file that was meant for
-// another command must not change what these commands do, so most of their own flags are read only from the command line.
+// another command must not change what these commands do. So most of their own flags have the tags env:"-" and config:"-", and are read
+// only from the command line.
 type decisionFlags struct {
 	Services string `arg:"" name:"service" help:"A service, a tenant, a pattern such as 'shop/*', or '*' for all."`
 	Reason   string `env:"-" config:"-" placeholder:"TEXT" help:"Why. Everybody who may see the services can read it."`
@@ -36,6 +37,7 @@ type decisionFlags struct {
 	clientFlags
 }
 
+// author returns --author, or else the name of the user's account, as valid text of limited length.
 func (f *decisionFlags) author() string {
 	if account, err := user.Current(); f.Author == "" && err == nil {
 		return model.ValidText(account.Username, 100)
@@ -49,7 +51,8 @@ type resultCarrier interface {
 	GetResult() *tidemarkv1.OverrideResult
 }
 
-// decide makes a call and prints its result.
+// decide makes a call and prints its result. It uses forEach for its single argument, because forEach suggests a similar name if the
+// service is unknown.
 func (f *decisionFlags) decide(ctx context.Context, stdout io.Writer, call func(*tidemark.Client) (resultCarrier, error)) error {
 	return f.forEach(ctx, []string{f.Services}, func(client *tidemark.Client, _ string) error {
 		response, err := call(client)
@@ -150,7 +153,7 @@ func (c *pinCmd) Run(ctx context.Context, stdout io.Writer) error {
 	for i, text := range [...]string{size.CPU: c.CPU, size.Memory: c.Memory, size.Replicas: c.Replicas} {
 		switch r := size.Resource(i); text {
 		case "":
-		case "present":
+		case "present": // Each service is pinned to the amount that it has now.
 			request.Present = append(request.Present, model.ResourceKey(r))
 		default:
 			amount, err := parsePinned(r, text)

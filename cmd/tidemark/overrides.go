@@ -15,8 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// overridesCmd is `tidemark overrides`, which lists holds and pins. A hold stops all changes of a service, and a pin gives it a size that a
-// person has chosen. This file also formats overrides for the other commands that print them.
+// overridesCmd is `tidemark overrides`, which lists holds and pins. A hold stops all changes of a service (one container of a workload),
+// and a pin gives it a size that a person has chosen. An undo is a pin to the size from before Tidemark's last change. This file also
+// formats overrides for the other commands that print them.
 type overridesCmd struct {
 	Services string `arg:"" optional:"" name:"service" help:"A service, or a pattern such as 'shop/*'."`
 	Ended    bool   `help:"Also list those that have ended within the last 90 days."`
@@ -68,9 +69,11 @@ func (c *overridesCmd) Run(ctx context.Context, stdout io.Writer, notes notes) e
 	})
 }
 
+// signer says who has created or released an override: the person, and the name (not the secret) of the token that they used.
 func signer(s *tidemarkv1.Signature) string { return model.Signer(s.GetAuthor(), s.GetToken()) }
 
-// overrideSubject names the service or the pattern of an override.
+// overrideSubject names the service or the pattern of an override. A hold for a pattern may be restricted to some tenants, which by default
+// are namespaces.
 func overrideSubject(o *tidemarkv1.Override) string {
 	if len(o.GetTenants()) > 0 {
 		return fmt.Sprintf("%s in %s", o.GetPattern(), strings.Join(o.GetTenants(), ", "))
@@ -106,12 +109,12 @@ func describeOverride(o *tidemarkv1.Override, now time.Time) string {
 	return text + recommender.DescribeDecision(signer(o.GetCreated()), o.GetCreated().GetReason(), end)
 }
 
-// describeOwn is describeOverride as of the override's creation.
+// describeOwn is like describeOverride, but mentions the start only if that is later than the override's creation.
 func describeOwn(o *tidemarkv1.Override) string {
 	return describeOverride(o, o.GetCreated().GetSignTime().AsTime())
 }
 
-// printOverrides prints a line for each override, and one that counts the rest.
+// printOverrides prints a line for each override. total is how many there are, and if the list has fewer, a last line counts the rest.
 func printOverrides(out io.Writer, overrides []*tidemarkv1.Override, total int) {
 	for _, o := range overrides {
 		printLine(out, "  %s: %s", overrideSubject(o), describeOverride(o, time.Now()))
@@ -171,11 +174,12 @@ func printCounts(out io.Writer, result *tidemarkv1.OverrideResult) {
 	if first.GetKind() == tidemarkv1.OverrideKind_OVERRIDE_KIND_UNDO {
 		what = "pinned back"
 	}
+	// The line ends with the part of the description that all share: the start, the author, the end and the reason.
 	printLine(out, "Each of %d services is %s%s.", result.GetTotalOverrides(), what, strings.TrimPrefix(describeOwn(first), describeKind(first)))
 }
 
-// printEffects prints what happens to each service. If there are many, it names only those whose target changes, or for which an obstacle
-// keeps the override from taking effect.
+// printEffects prints what happens to each service. If there are many, it names only two kinds: those whose target (the size to apply now)
+// changes, and those for which an obstacle keeps the override from taking effect. A line with counts then follows.
 func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
 	isBrief := result.GetTotalServices() > maxDescribed
 	// A person who pins a service needs to know the obstacles. After a release, nearly every service has some obstacle to its next change,
@@ -184,8 +188,8 @@ func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
 	printed := 0
 	for _, effect := range result.GetEffects() {
 		hasObstacles := len(effect.GetObstacles()) > 0 && !isRelease
-		isOfNote := effect.GetChanges() || hasObstacles
-		if isBrief && !isOfNote {
+		isWorthListing := effect.GetChanges() || hasObstacles
+		if isBrief && !isWorthListing {
 			continue
 		}
 		printed++

@@ -17,7 +17,7 @@ import (
 )
 
 // policyCmd is `tidemark policy`, for people who write policy files. A policy has the settings for a class of services, such as their
-// bounds and whether they may be scaled down.
+// bounds and whether they may be scaled down. A service is one container of a workload: either the pod's main container or a sidecar.
 type policyCmd struct {
 	Check   policyCheckCmd   `cmd:"" help:"Check policy files and list all problems."`
 	Explain policyExplainCmd `cmd:"" help:"Show the policy of a service, and where each value comes from."`
@@ -32,7 +32,8 @@ type policyCheckCmd struct {
 	defaultModeFlag
 }
 
-// defaultModeFlag repeats the server's flag for the commands that read its policy file.
+// defaultModeFlag repeats the server's flag --default-mode, so that these commands read a policy file as the server does. A mode says which
+// changes are applied: all (enforce), only scale-ups, or none.
 type defaultModeFlag struct {
 	DefaultMode recommender.Mode `default:"enforce" enum:"enforce,up-only,observe-only,off" placeholder:"MODE" help:"Mode of the services for which the file gives none, as on the server: ${enum}. The chart has observe-only."`
 }
@@ -83,7 +84,8 @@ type policyExplainCmd struct {
 	defaultModeFlag
 }
 
-// labels returns the labels that a source would give the service.
+// labels returns the labels that the service would have on the server. Teams can adjust their policy with annotations on a workload or a
+// namespace, and those reach the server as labels.
 func (c *policyExplainCmd) labels() map[string]string {
 	labels := map[string]string{}
 	maps.Copy(labels, c.Label)
@@ -92,7 +94,9 @@ func (c *policyExplainCmd) labels() map[string]string {
 	return labels
 }
 
-// Run prints a row for each value.
+// Run prints which policy the service gets, and a row for each of its values. The name is first looked up as that of a main container. A
+// name such as shop/db:proxy is then looked up again as a sidecar. Both results are printed, because a service outside Kubernetes may have
+// a colon in its own name.
 func (c *policyExplainCmd) Run(stdout io.Writer, notes notes) error {
 	set, err := policy.Load(c.Policy, c.DefaultMode)
 	if err != nil {
@@ -117,9 +121,12 @@ func (c *policyExplainCmd) Run(stdout io.Writer, notes notes) error {
 		without = ", without any --label,"
 	}
 	printLine(stdout, "%s%s has the policy %s.", c.Service, without, found.Name)
-	err = set.UncertainMain(main, c.Container, labels, false)
+	// The server scales a service down only if it is sure of its policy. It is not if, for example, a policy selects by the name of the
+	// main container and that name is unknown.
+	const labelsMissing = false
+	err = set.UncertainMain(main, c.Container, labels, labelsMissing)
 	if isSidecar {
-		err = set.Uncertain(main, container, labels, false)
+		err = set.Uncertain(main, container, labels, labelsMissing)
 	}
 	if err != nil {
 		printLine(stdout, "It is not scaled down: %v.", err)

@@ -23,8 +23,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// policyDiffCmd is `tidemark policy diff`. It computes the size of each service under the present policy file and under a new one, and
-// prints the differences. It changes nothing.
+// policyDiffCmd is `tidemark policy diff`. A policy file has the settings by which Tidemark sizes services (containers of workloads). The
+// command computes the size of each service under the present file and under a new one, and prints the differences. It changes nothing.
 type policyDiffCmd struct {
 	File        string           `arg:"" help:"New policy file, or - for standard input."`
 	Policy      string           `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
@@ -64,7 +64,8 @@ func (c *policyDiffCmd) Run(ctx context.Context, stdout io.Writer, notes notes) 
 	}
 	heading := stdout
 	if c.Policy != "" {
-		heading = notes.stderr // scripts that name both files rely on the output
+		// A caller that names both files knows what is compared, and may be a script that parses standard output.
+		heading = notes.stderr
 	}
 	printLine(heading, "Comparing %s with %s.", c.File, before.name)
 	out := bufio.NewWriter(stdout)
@@ -91,17 +92,19 @@ func readPolicyFile(name string, defaultMode recommender.Mode) (policyFile, erro
 // compare asks the server to make the comparison. It reads ClickHouse itself if the flags name another address or database than the
 // default, or if the call to the server fails.
 func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, progress func(batch, total int)) (diff *whatif.Diff, err error) {
-	var fromServer error
-	if slices.Equal(c.ClickHouse.Addr, []string{"localhost:9000"}) && c.ClickHouse.Database == "tidemark" {
+	var serverErr error
+	hasDefaultClickHouse := slices.Equal(c.ClickHouse.Addr, []string{"localhost:9000"}) && c.ClickHouse.Database == "tidemark"
+	if hasDefaultClickHouse {
+		// BaselineFile must not be nil: an empty file stands for the built-in policy, but nil for the server's own.
 		request := &tidemarkv1.DiffPolicyRequest{
 			PolicyFile: after.content, BaselineFile: append([]byte{}, before.content...), DefaultMode: string(c.DefaultMode),
 		}
-		fromServer = c.withClient(ctx, func(client *tidemark.Client) (err error) {
+		serverErr = c.withClient(ctx, func(client *tidemark.Client) (err error) {
 			diff, err = whatif.Ask(ctx, client, request, progress)
 			return err
 		})
-		if fromServer == nil || ctx.Err() != nil {
-			return diff, fromServer
+		if serverErr == nil || ctx.Err() != nil {
+			return diff, serverErr
 		}
 	}
 	db, err := clickhouse.Open(c.ClickHouse.Config)
@@ -110,12 +113,13 @@ func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, p
 		diff, err = whatif.Compare(ctx, db, before.Set, after.Set, progress)
 	}
 	if err != nil {
-		return nil, errors.Join(fromServer, err)
+		return nil, errors.Join(serverErr, err)
 	}
 	return diff, nil
 }
 
-// baseline returns the policies to compare with.
+// baseline returns the policies to compare with: the file of --policy, or else the server's file. It returns the built-in policy if the
+// server has no file or cannot be asked.
 func (c *policyDiffCmd) baseline(ctx context.Context, notes notes) (policyFile, error) {
 	if c.Policy != "" {
 		return readPolicyFile(c.Policy, c.DefaultMode)
@@ -124,6 +128,7 @@ func (c *policyDiffCmd) baseline(ctx context.Context, notes notes) (policyFile, 
 	if ctx.Err() != nil {
 		return policyFile{}, ctx.Err()
 	}
+	// After an error, inForce is nil, and its getters return empty values.
 	file := policyFile{name: "the built-in policy, which the server at " + c.Server + " uses", content: inForce.GetContent()}
 	if err != nil {
 		notes.printf("warning: cannot read the server's policy: %v. To compare with a file, use --policy.", err)

@@ -13,7 +13,8 @@ import (
 
 const itemStatePrefix = "ITEM_STATE_"
 
-// queueCmd is `tidemark queue`, which lists the services in the server's queue of evaluations.
+// queueCmd is `tidemark queue`, which lists the server's work queue. Each item is a service (one container of a workload) whose
+// recommendation has to be computed again. Its triggers say what has asked for that.
 type queueCmd struct {
 	Services []string   `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*'. By default all services."`
 	State    []enumWord `enum:"WAITING,RUNNING,BACKING_OFF,FAILED" placeholder:"STATE" help:"Only services in these states: ${enum}."`

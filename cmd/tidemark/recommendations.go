@@ -16,7 +16,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file has `tidemark get` and `tidemark watch`, and the flags by which several commands select services.
+// This file has `tidemark get` and `tidemark watch`, and the flags by which several commands select services. A service is one container of
+// a workload. It is named tenant/name, where the tenant is by default its namespace.
 
 // getCmd shows the recommendations of some services.
 type getCmd struct {
@@ -33,7 +34,8 @@ func (c *getCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger,
 	var legend legend
 	err := c.forEach(ctx, c.Services, func(client *tidemark.Client, service string) error {
 		response, err := client.GetRecommendation(ctx, &tidemarkv1.GetRecommendationRequest{Service: service})
-		if err != nil || c.Watch { // follow prints it
+		// With --watch, this call only checks that the service exists, and follow prints it.
+		if err != nil || c.Watch {
 			return err
 		}
 		legend.add(response.GetRecommendation())
@@ -68,8 +70,8 @@ func (f *filterFlags) filter() *tidemarkv1.Filter {
 	return filter
 }
 
-// reportFilter is like filter, but --min-change also selects changes that are recommended and held back. That suits a report for people. A
-// watch uses filter, because its output may feed a program that applies the changes.
+// reportFilter is like filter, but --min-change also selects changes that are recommended and not to be applied yet, as during a cool-down.
+// That suits a report for people. A watch uses filter, because its output may feed a program that applies the changes.
 func (f *filterFlags) reportFilter() *tidemarkv1.Filter {
 	filter := f.filter()
 	filter.MinChangePercent, filter.MinRecommendedChangePercent = 0, float64(f.MinChange)
@@ -135,9 +137,11 @@ func follow(
 ) error {
 	return server.withClient(ctx, func(client *tidemark.Client) error {
 		rows := newPrinter(stdout, output, recommendationColumns, wideRecommendationColumns)
+		// Without HeedsNeedsRestart, the server would leave out the scale-downs that need a restart.
 		request := &tidemarkv1.WatchRecommendationsRequest{Filter: filter.filter(), HeedsNeedsRestart: true}
-		// A service's state also changes when an agent reports on it, and the server sends such updates only to a watch that only observes.
-		// A watch for the state Resizing is the exception, because it may feed a program that applies the changes.
+		// A service's state also changes when an agent, which applies recommendations, reports its outcome. A watch with --state needs
+		// those updates, and the server sends them only with OnlyObserves, by which a client says that it applies nothing. A watch for the
+		// state Resizing does not say so, because it may feed a program that applies the changes.
 		request.OnlyObserves = len(filter.State) > 0 && !slices.Contains(filter.State, sentence.Resizing)
 		synced := false
 		for event, err := range client.WatchWith(ctx, request) {
@@ -156,7 +160,8 @@ func follow(
 			default:
 				err = rows.print(event.Recommendation)
 			}
-			if err == nil && synced { // the first rows are aligned together
+			// The rows of the initial list are collected until it is complete, so that their columns are aligned.
+			if err == nil && synced {
 				err = rows.flush()
 			}
 			if err != nil {

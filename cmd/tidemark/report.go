@@ -13,8 +13,8 @@ import (
 
 const outcomePrefix = "SCALING_OUTCOME_"
 
-// reportCmd is `tidemark report`. A person or a script that applies recommendations uses it to tell the server the outcome, as an agent
-// would.
+// reportCmd is `tidemark report`. Normally an agent applies the recommendation for a service (one container of a workload), and tells the
+// server the outcome. A person or a script that applies recommendations uses this command to do the same.
 type reportCmd struct {
 	Services []string `arg:"" name:"service" placeholder:"TENANT/NAME" help:"Services, such as prod/orders-db."`
 	Outcome  enumWord `required:"" enum:"APPLIED,REFUSED,FAILED,DEFERRED" placeholder:"OUTCOME" help:"What happened: ${enum}."`
@@ -40,6 +40,8 @@ func (c *reportCmd) Run(ctx context.Context, stdout io.Writer) error {
 		report := &tidemarkv1.ReportScalingRequest{
 			Service: service, Revision: cmp.Or(c.Revision, latest.GetRevision()), Outcome: outcome, Message: c.Message, Agent: agent,
 		}
+		// A recommendation may also size groups, which are additional replicas with a size of their own. The server records a group's new
+		// size only if the report lists it. Those sizes are known here only for the latest revision (version) of the recommendation.
 		if outcome == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED && report.GetRevision() == latest.GetRevision() {
 			report.Groups = model.GroupTargets(latest)
 		}

@@ -11,13 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// This file lists changes of size. The server says who has made them, and why.
+// This file describes the past resizes of a service (one container of a workload), as lines for `tidemark history`. A SizePoint is a size
+// that the service got at some time. The server says who has changed each resource in it, and why.
+//
+// Temporary CPU is extra CPU for a surge of load. A pin is a size that a person has set in Tidemark.
 
 var authorNames = map[tidemarkv1.Author]string{
 	tidemarkv1.Author_AUTHOR_PERSON:   "a person",
 	tidemarkv1.Author_AUTHOR_TIDEMARK: "Tidemark",
-	tidemarkv1.Author_AUTHOR_PLAN:     "a pin or a minimum",
-	tidemarkv1.Author_AUTHOR_TEMPLATE: "its template",
+	tidemarkv1.Author_AUTHOR_PLAN:     "a pin or a minimum", // A pin, or a minimum for certain hours, has begun or ended.
+	tidemarkv1.Author_AUTHOR_TEMPLATE: "its template",       // New pods fell back to the size in the pod template.
 }
 
 func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
@@ -31,19 +34,20 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 			e.what += " " + why
 		}
 		if model.IsRoutine(sizes[i]) {
-			e.kind = routineKind
+			e.kind = routineKind // a small change that only follows the usage; the history merges consecutive ones
 		}
 		events = append(events, e)
 	}
 	return events
 }
 
-// whoNeededCPU says who needed the temporary CPU that an agent has taken back by itself, or returns "" for any other change. The service
-// still wants that CPU, so the agent reports the other pod as a constraint at about the same time.
+// whoNeededCPU returns a sentence on why a service has lost temporary CPU, or "" for any other change. The agent, which resizes the pods,
+// takes that CPU back by itself if another pod needs the room. The service still wants the CPU, so at about the same time the agent reports
+// the other pod as a constraint, which is what keeps it from applying a recommendation.
 func whoNeededCPU(p *tidemarkv1.SizePoint, reports []*tidemarkv1.ScalingReport) string {
-	const before, after = 10 * time.Second, 2 * time.Minute
+	const before, after = 10 * time.Second, 2 * time.Minute // how far from the resize that report may be
 	isGivenBack := slices.ContainsFunc(p.GetChanges(), func(c *tidemarkv1.ResourceChange) bool { return c.GetCause() == reason.CPUGivenBack })
-	if !isGivenBack || p.GetRevision() != 0 {
+	if !isGivenBack || p.GetRevision() != 0 { // With a revision, the change has followed a recommendation.
 		return ""
 	}
 	for _, report := range reports {
@@ -60,7 +64,7 @@ func describeResize(resize *tidemarkv1.Resize) event {
 	after := resize.GetAfter()
 	what := after.GetSentence()
 	changesCPU := slices.ContainsFunc(after.GetChanges(), func(c *tidemarkv1.ResourceChange) bool { return c.GetResource() == "cpu" })
-	if changesCPU && after.GetLastingCpu() != nil {
+	if changesCPU && after.GetLastingCpu() != nil { // LastingCpu is set only while a part of the CPU is temporary.
 		what += " A part of the CPU is temporary."
 	}
 	return event{time: after.GetChangeTime().AsTime(), kind: "resize", who: describeAuthors(after), what: what}
@@ -68,16 +72,18 @@ func describeResize(resize *tidemarkv1.Resize) event {
 
 // describeAuthors names those who have changed the resources of a size.
 func describeAuthors(p *tidemarkv1.SizePoint) string {
-	isOwners := p.GetOrigin() == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
+	// The origin says who has set the size in the cluster, and the author who has chosen the amount. They differ if the workload's owner
+	// has put Tidemark's recommendation into a manifest.
+	isSetByOwner := p.GetOrigin() == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
 	var names []string
 	for _, change := range p.GetChanges() {
 		name := cmp.Or(authorNames[change.GetAuthor()], "somebody else")
 		switch {
 		case change.GetCause() == reason.Pinned:
 			name = "a person's pin"
-		case isOwners && change.GetAuthor() == tidemarkv1.Author_AUTHOR_PERSON:
+		case isSetByOwner && change.GetAuthor() == tidemarkv1.Author_AUTHOR_PERSON:
 			name = "its owner"
-		case isOwners && change.GetAuthor() == tidemarkv1.Author_AUTHOR_TIDEMARK:
+		case isSetByOwner && change.GetAuthor() == tidemarkv1.Author_AUTHOR_TIDEMARK:
 			name = "Tidemark, through its owner"
 		}
 		if !slices.Contains(names, name) {

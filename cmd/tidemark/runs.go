@@ -11,8 +11,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// runsCmd is `tidemark runs`. A schedule makes the server evaluate services at certain times, much like a CronJob. Each of those times is
-// called a slot in the API. A run that was started has one slot, and one row can stand for several slots that were skipped or missed.
+// runsCmd is `tidemark runs`. A schedule makes the server compute new recommendations at certain times, much like a CronJob. The API calls
+// each of those times a slot. A Run is normally one slot, but consecutive slots that were skipped or missed share one Run, whose field
+// Slots counts them.
 type runsCmd struct {
 	Schedules []string `arg:"" optional:"" name:"schedule" help:"Names of schedules. By default all schedules."`
 	Limit     int32    `default:"50" help:"Maximum number of runs to show."`
@@ -70,7 +71,7 @@ var wideRunColumns = []column[*tidemarkv1.Run]{
 	{"SOURCE", (*tidemarkv1.Run).GetSource},
 }
 
-// runProgress shows how many services were evaluated, as a bar while there are more to come.
+// runProgress shows how many of the run's services (Completions) have been evaluated, with a bar while the run is in progress.
 func runProgress(r *tidemarkv1.Run) string {
 	if r.GetStartTime() == nil {
 		return "-"
@@ -78,7 +79,8 @@ func runProgress(r *tidemarkv1.Run) string {
 	text := fmt.Sprintf("%d/%d", r.GetSucceeded(), r.GetCompletions())
 	if r.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING {
 		const width = 20
-		done := min(width, max(0, width*int(r.GetSucceeded())/max(int(r.GetCompletions()), 1))) // a source may report any numbers
+		// The counts come from the process that runs the schedule, and may be wrong. A negative length would make Repeat panic.
+		done := min(width, max(0, width*int(r.GetSucceeded())/max(int(r.GetCompletions()), 1)))
 		text = strings.Repeat("█", done) + strings.Repeat("░", width-done) + " " + text
 	}
 	if r.GetFailed() > 0 {
@@ -89,7 +91,7 @@ func runProgress(r *tidemarkv1.Run) string {
 
 // runTime returns how long a run took, or has taken until now.
 func runTime(r *tidemarkv1.Run) time.Duration {
-	end := r.GetReportTime().AsTime()
+	end := r.GetReportTime().AsTime() // The last report about a finished run marks its end.
 	if r.GetState() == tidemarkv1.RunState_RUN_STATE_RUNNING {
 		end = time.Now()
 	}

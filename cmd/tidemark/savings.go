@@ -29,7 +29,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// savingsCmd is `tidemark savings`, which compares the requests of services with their usage and their recommended sizes.
+// savingsCmd is `tidemark savings`, which compares the requests of services (containers of workloads) with their usage and their
+// recommended sizes. With --for, it shows instead what following the recommendations would have saved in the past.
 type savingsCmd struct {
 	filterFlags
 	groupByFlag
@@ -39,7 +40,8 @@ type savingsCmd struct {
 	clientFlags
 }
 
-// Run prints the services with the largest differences, then what becomes of all requests, and for the whole fleet its node pools.
+// Run prints the services with the largest differences, and then the sums of all requests. If no filter is set, it also prints the estimate
+// for each node pool.
 func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.Writer, notes notes) error {
 	if c.Limit < 0 {
 		return fmt.Errorf("--limit %d is negative: write how many services to show", c.Limit)
@@ -75,10 +77,12 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 	})
 }
 
+// print prints every format but CSV. It makes two calls: SearchServices only for its breakdown, which has the sums of all requests, and
+// GetSavings for the rows and the node pools.
 func (c *savingsCmd) print(
 	ctx context.Context, client *tidemark.Client, request *tidemarkv1.GetSavingsRequest, rows *printer[*tidemarkv1.ServiceSavings], stdout io.Writer,
 ) error {
-	request.Filter.NodePools = true
+	request.Filter.NodePools = true // A DaemonSet that is sized per node pool has a service for each pool.
 	found, err := client.SearchServices(ctx, &tidemarkv1.SearchServicesRequest{Filter: request.GetFilter(), PageSize: 1, WithBreakdown: true, GroupBy: c.GroupBy})
 	if err != nil {
 		return err
@@ -105,6 +109,7 @@ func (c *savingsCmd) print(
 	if more := int(response.GetTotal().GetServices()) - len(response.GetServices()); more > 0 {
 		fmt.Fprintf(out, "and %s more\n", phrase.Number(more))
 	}
+	// A provisional size is an estimate that is not applied, such as for a service that is too new to be scaled down.
 	if response.GetTotal().GetProvisional() != nil && c.For == 0 {
 		fmt.Fprint(out, report.FormatParagraphs([]string{report.UnfreedProvisionalNote}, report.Columns))
 	}
@@ -178,15 +183,16 @@ func (c *savingsCmd) printCSV(
 	ctx context.Context, client tidemarkv1.FleetServiceClient, filter *tidemarkv1.Filter, limit int, stdout io.Writer, notes notes,
 ) error {
 	type row struct {
-		savings.Sized
-		service *tidemarkv1.ServiceSummary
-		covered time.Duration
+		savings.Sized // the current and the recommended size, by which savings.Largest sorts
+		service       *tidemarkv1.ServiceSummary
+		covered       time.Duration // the time over which the past savings on the row's page are averaged
 	}
 	var (
 		rows     []row
 		currency string
-		covered  time.Duration
+		covered  time.Duration // the longest such time of all pages; at least 1, as it is a divisor
 	)
+	// Without --for, the period is the 8 days of usage on which recommendations are based.
 	request := &tidemarkv1.SearchServicesRequest{Filter: filter, Period: durationpb.New(cmp.Or(time.Duration(c.For), recommender.Window))}
 	for page, err := range fleetcsv.Pages(ctx, client, request) {
 		if err != nil {
@@ -267,7 +273,8 @@ func sooner(past *tidemarkv1.PastSavings) string {
 	if past.GetChanges() == 0 {
 		return "-"
 	}
-	average := time.Duration(past.GetDelay().GetSeconds()/int64(past.GetChanges())) * time.Second // the sum may not fit in a Duration
+	// Delay is the sum over all changes, which may not fit in a time.Duration. So it is divided while it is still in seconds.
+	average := time.Duration(past.GetDelay().GetSeconds()/int64(past.GetChanges())) * time.Second
 	return prommodel.Duration(average.Round(time.Minute)).String()
 }
 

@@ -23,7 +23,8 @@ import (
 )
 
 // scanCmd is `tidemark scan`, which prints a report without an installation. It reads the history in a Prometheus or in files once, and
-// runs a temporary server inside this process to compute the recommendations.
+// runs a temporary server inside this process to compute the recommendations. The report has a row for each service, which is one container
+// of a workload.
 type scanCmd struct {
 	Services []string `arg:"" optional:"" name:"service" help:"Services or patterns such as 'prod/*', each with its sidecars. By default all services."`
 	Selector string   `short:"l" env:"-" config:"-" placeholder:"LABELS" help:"Only services with matching labels: tier=gold, 'tier in (gold, silver)', '!retired'."`
@@ -75,6 +76,7 @@ func (c *scanCmd) Run(ctx context.Context, command *kong.Context, stdout io.Writ
 
 // runScan loads the input into a temporary server, calls use with a client of that server, and makes the error readable.
 func runScan(ctx context.Context, input *scan.Input, config server.Config, notes notes, use func(*tidemark.Client) error) error {
+	// These flags connect to nothing. They only give the temporary server a name in error messages.
 	local := clientFlags{Server: "the scan"}
 	return local.explain(ctx, input.Run(ctx, config, notes.stderr, use))
 }
@@ -149,6 +151,7 @@ func (c *scanCmd) check(command *kong.Context) error {
 	return c.chooseCluster(command)
 }
 
+// input returns what the scan reads: the files of --usage, or else a Prometheus.
 func (c *scanCmd) input(ctx context.Context, notes notes) (*scan.Input, error) {
 	policies, err := policy.Load(c.Policy, "")
 	if err != nil {
@@ -157,10 +160,12 @@ func (c *scanCmd) input(ctx context.Context, notes notes) (*scan.Input, error) {
 	if len(c.Usage) > 0 {
 		return scan.FromFiles(c.Usage, c.Sizes, c.Namespace, policies)
 	}
+	// By default a service is named namespace/name. A pattern such as 'prod/*' then tells the namespace, and reading only that is cheaper.
 	if len(c.Namespace) == 0 && c.ServiceName == defaultServiceName {
 		c.Namespace = scan.NamespacesOf(c.Services)
 	}
-	return c.prometheusInput(ctx, c.Selector != "" || c.GroupBy != "" || len(policies.LabelNames()) > 0, notes)
+	needsLabels := c.Selector != "" || c.GroupBy != "" || len(policies.LabelNames()) > 0
+	return c.prometheusInput(ctx, needsLabels, notes)
 }
 
 func (c *scanCmd) explain(ctx context.Context, client *tidemark.Client, services []*tidemarkv1.ServiceSummary, stdout io.Writer) error {
@@ -192,7 +197,8 @@ type scanFlags struct {
 	ClusterName string `placeholder:"NAME" group:"Prometheus" help:"Name of the cluster, for series without the label cluster."`
 }
 
-// chooseCluster drops a URL from the environment or a config file if the command line names a cluster.
+// chooseCluster handles a command line that names a cluster in which to find Prometheus. A --prometheus-url (f.URL) from the environment or
+// a config file is then dropped, and one that is typed on the command line too is an error.
 func (f *scanFlags) chooseCluster(command *kong.Context) error {
 	for _, flag := range []string{"prometheus-service", "kubeconfig", "context"} {
 		if isTyped(command, flag) && isTyped(command, "prometheus-url") {
@@ -204,7 +210,8 @@ func (f *scanFlags) chooseCluster(command *kong.Context) error {
 	return nil
 }
 
-// prometheusInput returns the input for a scan of Prometheus. Without a URL, it looks for a Prometheus in the cluster.
+// prometheusInput returns the input for a scan of Prometheus. Without a URL, it looks for a Prometheus in the cluster. With needsLabels,
+// the scan warns if Prometheus has no labels of workloads.
 func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes notes) (*scan.Input, error) {
 	for _, namespace := range f.Namespace {
 		if len(validation.IsDNS1123Label(namespace)) > 0 {
@@ -220,6 +227,8 @@ func (f *scanFlags) prometheusInput(ctx context.Context, needsLabels bool, notes
 		return nil, err
 	}
 	source.Namespaces, source.NeedsNoLabels = f.Namespace, !needsLabels
+	// A policy can size a DaemonSet separately for each value of a node label. The reader of Prometheus normally asks the server for that
+	// label, but here it gets the answer from the policy file.
 	source.FindNodeLabels = func(_ context.Context, daemonSets []*tidemarkv1.Allocation) (map[string]string, error) {
 		return evaluation.NodeLabels(policies, daemonSets), nil
 	}

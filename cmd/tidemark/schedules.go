@@ -9,7 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/sources/cron"
 )
 
-// schedulesCmd is `tidemark schedules`, for people who write schedule files. Those say when services are evaluated.
+// schedulesCmd is `tidemark schedules`, for people who write schedule files. A schedule says when the server computes new recommendations.
 type schedulesCmd struct {
 	Check schedulesCheckCmd `cmd:"" help:"Check schedule files, and list all problems or the next run of each schedule."`
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// sourceCmd groups the sources. A source is a process that collects data about services, or that asks the server to evaluate them. This
-// file has the sources cron and clickhouse, and the code that all sources share.
+// sourceCmd groups the sources. A source is a process that collects data about services (containers of workloads), or that asks the server
+// to evaluate them, which computes new recommendations. This file has the sources cron and clickhouse, and the code that all sources share.
 type sourceCmd struct {
 	Cron       sourceCronCmd       `cmd:"" help:"Request an evaluation of every service once per period, or on schedules."`
 	Clickhouse sourceClickhouseCmd `cmd:"" help:"Request an evaluation as soon as ClickHouse has a signal, such as an OOM kill."`
@@ -29,7 +29,8 @@ type sourceCmd struct {
 	External   sourceExternalCmd   `cmd:"" help:"Fetch advice from an outside recommender, for policies with the rule external."`
 }
 
-// runSource runs a source with a client, and with a monitor that reports to the same server.
+// runSource calls run with a client of the server and a monitor. The monitor reports the source's problems to that server, which lists them
+// under name in `tidemark status`.
 func (f *monitorFlags) runSource(
 	ctx context.Context, name string, server *clientFlags, logger *slog.Logger, run func(*tidemark.Client, *monitor.Monitor) error,
 ) error {
@@ -60,6 +61,7 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 	name := "source cron"
 	if c.Schedules != "" {
 		name += " " + filepath.Base(c.Schedules)
+		// Fail at once if the file is invalid. The source reads it again by itself.
 		if _, err := loadSchedules(c.Schedules); err != nil {
 			return err
 		}
@@ -78,7 +80,8 @@ func (c *sourceCronCmd) Run(ctx context.Context, logger *slog.Logger) error {
 	})
 }
 
-// sourceClickhouseCmd polls ClickHouse for signals, which are events such as an OOM kill, and has their services evaluated at once.
+// sourceClickhouseCmd polls ClickHouse for signals, which are events such as an OOM kill, and asks the server to evaluate the affected
+// services at once.
 type sourceClickhouseCmd struct {
 	PollInterval time.Duration `default:"2s" help:"How often to check ClickHouse for signals."`
 	ObserveOnly  bool          `help:"Log what each signal changes instead of requesting an evaluation. The next sweep still acts on it, unless the policy has signals: observe-only."`

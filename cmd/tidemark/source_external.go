@@ -14,8 +14,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// sourceExternalCmd is `tidemark source external`. It asks a recommender outside Tidemark over HTTP which size each service should have,
-// and stores the answers for the policies that have the rule external.
+// sourceExternalCmd is `tidemark source external`. It asks a recommender outside Tidemark over HTTP which size each service (a container of
+// a workload) should have, and stores the answers in ClickHouse. The server uses them for the services whose policy says "rule: external".
 type sourceExternalCmd struct {
 	filterFlags
 	URL        *url.URL      `name:"url" required:"" help:"Address of the recommender. GET URL?service=prod/orders returns {\"cpu\": \"2\", \"memory\": \"8Gi\", \"replicas\": 3}."`

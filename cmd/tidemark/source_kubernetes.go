@@ -17,11 +17,13 @@ import (
 	"github.com/tidemark-project/tidemark/sources/kubernetes"
 )
 
-// This file has `tidemark source kubernetes`, which reads sizes, OOM kills and usage from a cluster and sends them to the server. `tidemark
-// up` shares its flags.
+// This file has `tidemark source kubernetes`, which reads sizes, OOM kills and usage from a cluster and sends them to the server. The
+// command `tidemark up`, which runs the server and this source in one process, shares its flags.
 
+// kubeconfigHelp is the text for ${kubeconfig_help} in the tags of flags.
 const kubeconfigHelp = "Kubeconfig file. By default the same as kubectl's, or the pod's service account."
 
+// engineHelp is the text for ${engine_help}. An engine is the program in a container, such as PostgreSQL or a JVM.
 const engineHelp = "File that describes a database or runtime beside the built-in ones. Can be repeated."
 
 // kubernetesFlags say what is read of a cluster, and how its kubelets are reached.
@@ -109,7 +111,7 @@ func (c *sourceKubernetesCmd) load(logger *slog.Logger) (*kubernetes.Config, err
 }
 
 func (c *sourceKubernetesCmd) run(ctx context.Context, config *kubernetes.Config) error {
-	identity, err := config.Identity()
+	identity, err := config.Identity() // how `tidemark status` lists this source
 	if err != nil {
 		return err
 	}
@@ -117,6 +119,8 @@ func (c *sourceKubernetesCmd) run(ctx context.Context, config *kubernetes.Config
 		return c.withMonitor(ctx, identity, monitor.ToServer(client), config.Logger, func(m *monitor.Monitor) error {
 			config.Logger.InfoContext(ctx, "source is running", "source", "kubernetes", "server", c.Server, "cluster", config.Cluster.Host)
 			config.Server, config.SaveNodes, config.Monitor = client, nodeWriter(client), m
+			// The server has no access to the cluster, so this process also writes what teams see there: Events, and with --sizings-writer
+			// a Sizing, the custom resource with the recommendation for a workload.
 			reporter := &teamview.Reporter{
 				Server: client, Cluster: config.Cluster, ClusterName: config.ClusterName, Namespaces: config.Namespaces,
 				Writer: c.SizingsWriter, Monitor: m, Logger: config.Logger,

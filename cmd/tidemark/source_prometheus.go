@@ -25,8 +25,9 @@ import (
 )
 
 // This file has `tidemark source prometheus`, which copies usage, sizes and OOM kills from a Prometheus. The commands up, scan and export
-// share its flags.
+// share its flags. With --sizings-writer it also writes Sizings, the custom resources that show teams the recommendation for a workload.
 
+// defaultServiceName is the default template for the name of a service, which is one container of a workload.
 const defaultServiceName = "{{.Namespace}}/{{.Name}}"
 
 // prometheusFlags say which Prometheus is asked, and what for.
@@ -54,7 +55,8 @@ func showProgress(out io.Writer) func(read, all time.Duration) {
 		}
 		bar.ChangeMax64(int64(all))
 		_ = bar.Set64(int64(read))
-		// History is read in slots of ten minutes. The last two slots are read as single samples, so the bar ends before them.
+		// History is read in periods of ten minutes (SlotLength). The last two periods are read as single samples instead, so the bar ends
+		// before them.
 		if all-read <= 2*recommender.SlotLength {
 			_ = bar.Finish()
 		}
@@ -109,7 +111,7 @@ func (c *sourcePrometheusCmd) load(stdout io.Writer, logger *slog.Logger) (*prom
 	return source, err
 }
 
-// newSource returns a source without its API.
+// newSource returns the reader of Prometheus. The caller still has to set its field API, the client by which it sends queries.
 func (c *prometheusFlags) newSource(clusterName string, stdout io.Writer, logger *slog.Logger) (*prometheus.Prometheus, error) {
 	serviceName, err := kube.ParseServiceName(c.ServiceName)
 	if err != nil {
@@ -121,6 +123,7 @@ func (c *prometheusFlags) newSource(clusterName string, stdout io.Writer, logger
 	if err := c.checkPoolLabel(); err != nil {
 		return nil, err
 	}
+	// An engine is the program in a container, such as PostgreSQL or a JVM. --engine adds descriptions to the built-in ones.
 	described, err := engines.Load(c.Engine)
 	if err != nil {
 		return nil, err
@@ -132,8 +135,10 @@ func (c *prometheusFlags) newSource(clusterName string, stdout io.Writer, logger
 	}, nil
 }
 
+// run copies data until ctx ends. With --ingest, the data and the source's own status go to the server. Otherwise both are written directly
+// to ClickHouse.
 func (c *sourcePrometheusCmd) run(ctx context.Context, source *prometheus.Prometheus, logger *slog.Logger) error {
-	run := func(m *monitor.Monitor) error {
+	copyData := func(m *monitor.Monitor) error {
 		logger.InfoContext(ctx, "source is running", "source", "prometheus", "url", c.URL.Redacted())
 		source.Monitor = m
 		if c.cluster != nil {
@@ -155,7 +160,7 @@ func (c *sourcePrometheusCmd) run(ctx context.Context, source *prometheus.Promet
 	if c.Ingest {
 		return c.runSource(ctx, c.name(), &c.clientFlags, logger, func(client *tidemark.Client, m *monitor.Monitor) error {
 			source.Server, source.SaveNodes = client, nodeWriter(client)
-			return run(m)
+			return copyData(m)
 		})
 	}
 	return withDB(c.Config, func(tables *clickhouse.DB) error {
@@ -163,12 +168,12 @@ func (c *sourcePrometheusCmd) run(ctx context.Context, source *prometheus.Promet
 		source.SaveNodes = func(ctx context.Context, nodes *tidemarkv1.WriteNodesRequest) error {
 			return tables.SaveNodes(ctx, nodes, time.Now())
 		}
-		return c.withMonitor(ctx, sourceNamed(c.name()), tables.SaveComponent, logger, run)
+		return c.withMonitor(ctx, sourceNamed(c.name()), tables.SaveComponent, logger, copyData)
 	})
 }
 
-// name returns the source's name in the status. Prometheus often has the same URL in every cluster, so the name also has
-// whatever else tells clusters apart.
+// name returns the source's name in `tidemark status`. Prometheus often has the same URL in every cluster, so the name also includes the
+// cluster's name, or else a custom template for service names.
 func (c *sourcePrometheusCmd) name() string {
 	name := "source prometheus " + publicURL(c.URL)
 	switch {

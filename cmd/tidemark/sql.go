@@ -95,12 +95,14 @@ func interruptible(ctx context.Context, in io.Reader) io.ReadCloser {
 	return r
 }
 
-// resultPrinter prints the result of one statement.
+// resultPrinter prints the result of one statement. The session calls Begin with the columns, and then Row for each row, in which nil
+// stands for NULL.
 type resultPrinter interface {
 	clickhouse.ResultWriter
 	flush() error
 }
 
+// newResultPrinter returns the printer for a format, and the encoding in which it expects values: as JSON or as plain text.
 func newResultPrinter(out io.Writer, format string) (resultPrinter, clickhouse.Encoding) {
 	switch format {
 	case "json":
@@ -123,7 +125,7 @@ type tableResult struct {
 	out   io.Writer
 	table report.Table
 	cells []string
-	isDDL bool // the result of SHOW CREATE, which keeps its lines
+	isDDL bool // the result is that of SHOW CREATE, whose line breaks are printed and not escaped
 }
 
 func (r *tableResult) Begin(columns []clickhouse.Column) error {
@@ -146,6 +148,7 @@ func (r *tableResult) Row(values []*string) error {
 	} else {
 		r.table.Add(r.cells...)
 	}
+	// Rows are collected so that their columns can be aligned. A long result is printed in parts, so that it is not all kept in memory.
 	if r.table.Len() < 1000 {
 		return nil
 	}
@@ -154,13 +157,14 @@ func (r *tableResult) Row(values []*string) error {
 
 func (r *tableResult) flush() error { return r.table.Flush(r.out) }
 
+// numberType matches ClickHouse's numeric types, also inside wrappers such as Nullable(UInt8).
 var numberType = regexp.MustCompile(`^(?:Nullable\(|LowCardinality\(|SimpleAggregateFunction\(\w+, )*(?:U?Int|B?Float|Decimal)`)
 
 // formula matches the places in a cell at which a spreadsheet would begin a formula, also if it splits cells at semicolons.
 var formula = regexp.MustCompile(`(^|;)([\pZ"]*[=+@-])`)
 
-// csvText escapes a cell, so that a spreadsheet does not run it as a formula. Unlike the package fleetcsv, it leaves dates, arrays and the
-// like alone, because programs read them.
+// csvText escapes a cell, so that a spreadsheet does not run it as a formula. It adds an apostrophe only where a formula would begin.
+// Dates, arrays and the like stay as they are, because programs read them.
 func csvText(cell string) string { return formula.ReplaceAllString(printable.Text(cell), "$1'$2") }
 
 type csvResult struct {
@@ -194,7 +198,7 @@ func (r *csvResult) flush() error {
 
 type jsonResult struct {
 	out  *bufio.Writer
-	keys []string
+	keys []string // the name of each column as JSON, with its colon
 }
 
 func (r *jsonResult) Begin(columns []clickhouse.Column) error {

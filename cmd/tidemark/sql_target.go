@@ -18,7 +18,8 @@ import (
 )
 
 // This file connects commands such as sql and backup to ClickHouse. That may be a separate server, the ClickHouse that is embedded in a
-// running `tidemark up`, or the data directory of a stopped one. Below, "up" means that command, and "engine" the embedded ClickHouse.
+// running `tidemark up`, or the data directory of a stopped one. Below, "up" means that command, which runs all of Tidemark in one process,
+// and "engine" the embedded ClickHouse. kong is the library that parses the command line.
 
 // defaultData is the default of --data in up.
 const defaultData = "tidemark-data"
@@ -29,8 +30,8 @@ type clickhouseFlags struct {
 	clickhouse.Config
 }
 
-// AfterApply is called by kong. It makes connections look for the password that up keeps in its data directory. As in targetFlags, a --data
-// on the command line also decides the address.
+// AfterApply is called by kong. It makes connections look for the password that up keeps in its data directory. If the command line has
+// --data and no --clickhouse-addr, the address is taken from that directory too.
 func (f *clickhouseFlags) AfterApply(command *kong.Context) error {
 	dir := datadir.Dir(cmp.Or(f.Data, defaultData))
 	f.FindPassword = dir.PasswordFor
@@ -53,7 +54,7 @@ type targetFlags struct {
 	clickhouse.Config
 }
 
-// BeforeReset removes the default of --clickhouse-addr.
+// BeforeReset is called by kong. It removes the default of --clickhouse-addr, so that withTables can tell whether an address was given.
 func (*targetFlags) BeforeReset(command *kong.Context) error { return new(upCmd).BeforeReset(command) }
 
 // isTyped reports whether a flag is on the command line, as opposed to the environment or a config file.
@@ -61,14 +62,18 @@ func isTyped(command *kong.Context, name string) bool {
 	return slices.ContainsFunc(command.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == name && !p.Resolved })
 }
 
-// withTables connects to the tables. For a data directory that is not in use, it runs the engine until use returns.
+// withTables connects to the tables and calls use. There are three cases. Without a data directory, it connects to the address in the
+// flags. If a running up has locked the directory, it connects to the engine of that process. Otherwise it runs an engine on the directory
+// until use returns.
 func (f *targetFlags) withTables(ctx context.Context, command *kong.Context, logger *slog.Logger, use func(*clickhouse.DB) error) error {
 	f.FindPassword = datadir.Dir(cmp.Or(f.Data, defaultData)).PasswordFor
 	hasAddress := len(f.Addr) > 0 || isTyped(command, "clickhouse-listen")
 	if len(f.Addr) == 0 {
 		f.Addr = []string{f.ClickHouseListen}
 	}
-	if f.Data == "" || hasAddress && !isTyped(command, "data") {
+	// An address wins over a --data from the environment or a config file, but not over one on the command line.
+	prefersAddress := hasAddress && !isTyped(command, "data")
+	if f.Data == "" || prefersAddress {
 		err := withDB(f.Config, use)
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			return fmt.Errorf("%w: name the directory of `tidemark up` with --data, or a server with --clickhouse-addr", err)
@@ -76,19 +81,21 @@ func (f *targetFlags) withTables(ctx context.Context, command *kong.Context, log
 		return err
 	}
 	dir := datadir.Dir(f.Data)
+	// Staged data is a backup that `tidemark restore` has unpacked, and that takes effect at the next start of up.
 	if !dir.HasData() && !dir.HasStaged() {
 		return fmt.Errorf("--data: %s is not a data directory of `tidemark up`: there is nothing in %s", dir, dir.Engine())
 	}
 	if dir.HasData() && dir.HasStaged() {
 		logger.WarnContext(ctx, "a staged restore replaces this data at the next start of `tidemark up`")
 	}
-	claim, err := dir.Claim()
+	claim, err := dir.Claim() // Locks the directory.
 	if errors.Is(err, datadir.ErrInUse) {
 		return f.withRunning(ctx, dir, use)
 	} else if err != nil {
 		return err
 	}
 	defer claim.Release()
+	// Root must not create files that the owner of the data could not open.
 	if err := dir.CheckOwner(); err != nil {
 		return err
 	}
@@ -104,7 +111,9 @@ func (f *targetFlags) withRunning(ctx context.Context, dir datadir.Dir, use func
 	config.Addr, config.TLS, config.CA = []string{cmp.Or(dir.Address(), f.Addr[0])}, false, ""
 	return withDB(config, func(db *clickhouse.DB) error {
 		engine, err := db.Embedded(ctx)
-		if errors.Is(err, clickhouse.ErrNotEmbedded) || errors.Is(err, syscall.ECONNREFUSED) || err == nil && !isSameFile(engine.Directory, dir.Engine()) {
+		isNoEngine := errors.Is(err, clickhouse.ErrNotEmbedded) || errors.Is(err, syscall.ECONNREFUSED)
+		isOtherEngine := err == nil && !isSameFile(engine.Directory, dir.Engine())
+		if isNoEngine || isOtherEngine {
 			return fmt.Errorf("%s is in use by a process that does not answer at %s: wait for it, or give its address with --clickhouse-addr", dir, config.Addr[0])
 		} else if err != nil {
 			return err

@@ -60,6 +60,7 @@ func printStatus(stdout io.Writer, s *tidemarkv1.GetStatusResponse) error {
 	lines.Add("running since", ago(s.GetStartTime()))
 	lines.Add("newest usage", ago(s.GetUsageTime()))
 	lines.Add("services", strconv.Itoa(int(s.GetServices())))
+	// Held counts the services (containers of workloads) whose recommended change is held back, by the code of the reason.
 	for _, reason := range slices.Sorted(maps.Keys(s.GetHeld())) {
 		lines.Add(fmt.Sprintf("  %s (%s)", sentence.StateOf(reason), reason), strconv.Itoa(int(s.GetHeld()[reason])))
 	}
@@ -71,6 +72,7 @@ func printStatus(stdout io.Writer, s *tidemarkv1.GetStatusResponse) error {
 	lines.Add("  retrying", strconv.Itoa(int(s.GetBackingOff())))
 	lines.Add("  failed", strconv.Itoa(int(s.GetFailed())))
 	fmt.Fprint(out, &lines)
+	// The components are the other processes: sources, which collect data, and agents, which apply recommendations.
 	var components report.Table
 	for _, component := range s.GetComponents() {
 		event := "reported "
@@ -83,6 +85,7 @@ func printStatus(stdout io.Writer, s *tidemarkv1.GetStatusResponse) error {
 		fmt.Fprintln(out, "sources and agents")
 	}
 	fmt.Fprint(out, &components)
+	// People override Tidemark with holds, which stop all changes of a service, and with pins, which set its size.
 	if len(s.GetOverrides()) > 0 {
 		fmt.Fprintln(out, "holds and pins")
 		printOverrides(out, s.GetOverrides(), int(s.GetTotalOverrides()))

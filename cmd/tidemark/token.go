@@ -13,7 +13,8 @@ import (
 	"github.com/tidemark-project/tidemark/server/tokens"
 )
 
-// tokenCmd creates a token.
+// tokenCmd is `tidemark token`, which creates a bearer token without asking the server. The caller gets the secret. The server gets a line
+// for its tokens file, by which it recognizes the token and knows what the caller may do.
 type tokenCmd struct {
 	Name string      `arg:"" help:"Name of the caller in the server's log, without spaces."`
 	Role tokens.Role `arg:"" enum:"viewer,source,agent,operator" help:"What the caller may do: ${enum}."`
@@ -72,7 +73,8 @@ func (c *tokenCmd) Run(stdout io.Writer) error {
 	return err
 }
 
-// splitNames splits lists at commas. Unlike kong it keeps empty names, so that --tenant "$UNSET" does not mean all tenants.
+// splitNames splits lists at commas. The flag parser would drop empty names, so that --tenant "$UNSET" would grant all tenants. splitNames
+// keeps them.
 func splitNames(lists []string) (names []string) {
 	for _, list := range lists {
 		for name := range strings.SplitSeq(list, ",") {
@@ -91,6 +93,8 @@ func writeSecret(path, token string) error {
 	return errors.Join(err, file.Close())
 }
 
+// appendLine appends a line to the server's tokens file. It refuses if the server could not read the result, because the file would be too
+// large or is not UTF-8 text.
 func appendLine(path, line string) error {
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {

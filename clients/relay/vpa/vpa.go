@@ -1,9 +1,12 @@
 // Package vpa is a recommender for the Vertical Pod Autoscaler. It writes the status of the VerticalPodAutoscalers that name Tidemark, and
 // VPA's updater and admission controller change the pods.
 //
-// A status never expires, and VPA acts on it whatever its conditions say. So the status has Tidemark's target (the size to apply now) only
-// for a limited time: from when the agent, which limits the rate of changes, calls ApplyWithLimits, until the server withdraws the target.
-// At all other times the status repeats the present requests of the pods, which new pods then get too.
+// Tidemark's server makes a recommendation for each service, which is one container of a workload. A recommendation's target is the size to
+// apply now. An agent watches the recommendations, limits the rate of changes, and calls this package to apply them.
+//
+// A status never expires, and VPA acts on it whatever its conditions say. So the status contains the target only for a limited time: from
+// when the agent calls ApplyWithLimits until the server withdraws the target. At all other times the status repeats the present requests of
+// the pods, which new pods then get too.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package vpa
@@ -39,20 +42,20 @@ import (
 const (
 	workers      = 4
 	writeTimeout = 30 * time.Second
-	// providedCondition is the one that `kubectl get vpa` shows.
+	// providedCondition is the condition that `kubectl get vpa` shows.
 	providedCondition = "RecommendationProvided"
 )
 
 // Recommender publishes targets in VerticalPodAutoscalers.
 type Recommender struct {
-	*relay.Services
+	*relay.Services // the latest recommendations, by service and by workload
 
 	config      relay.Config
 	client      dynamic.NamespaceableResourceInterface
 	autoscalers *relay.Cache[autoscaler]
 	pods        *relay.Cache[pod]
 	queue       workqueue.TypedRateLimitingInterface[relay.Workload]
-	paused      func() agent.Pause // set before any autoscaler is known
+	paused      func() agent.Pause // why the agent is paused; Run sets it before it starts the caches
 }
 
 var _ agent.Relay = (*Recommender)(nil)
@@ -84,6 +87,8 @@ func New(config relay.Config) (*Recommender, error) {
 	return v, nil
 }
 
+// autoscalerChanged queues the workload of an autoscaler that was created (before is nil), changed or deleted (after is nil). If more than
+// the status has changed, a recommendation that was ignored or refused may now be possible, so the agent is told to try it again.
 func (v *Recommender) autoscalerChanged(before, after *autoscaler) {
 	if after == nil {
 		v.config.Monitor.SetWarning(before.String(), nil)
@@ -102,6 +107,8 @@ func (v *Recommender) autoscalerChanged(before, after *autoscaler) {
 	}
 }
 
+// podChanged queues the workload of a pod, because the status repeats the requests of the pods. The API group of a pod's workload may be
+// unknown, so autoscalers are looked up by the workload's kind and name alone.
 func (v *Recommender) podChanged(before, after *pod) {
 	if !reflect.DeepEqual(before, after) {
 		for _, a := range v.autoscalers.OfAnyGroup(cmp.Or(after, before).workload) {
@@ -110,15 +117,16 @@ func (v *Recommender) podChanged(before, after *pod) {
 	}
 }
 
-// Observe implements agent.Controller. It returns true if a VerticalPodAutoscaler changes the pods of the service's workload, unless the
-// recommendation has a change that leaves both requests alone, such as one of replicas.
+// Observe implements agent.Controller. It records a recommendation, or nil for a deleted service, and reports whether the agent should
+// apply it. That requires a VerticalPodAutoscaler that changes the workload's pods. A change that leaves both requests alone, such as one
+// of replicas, is ignored, because VPA cannot make it.
 func (v *Recommender) Observe(service string, r *tidemarkv1.Recommendation) bool {
 	before := v.Latest(service)
-	isHere := v.Put(service, r)
+	isInThisCluster := v.Put(service, r)
 	v.queue.Add(v.workloadOf(before))
 	v.queue.Add(v.workloadOf(r))
 	changesNoRequest := model.HasChange(r) && !cpu.changes(r) && !memory.changes(r)
-	return isHere && !changesNoRequest && v.acting(v.workloadOf(r)) != nil
+	return isInThisCluster && !changesNoRequest && v.acting(v.workloadOf(r)) != nil
 }
 
 // workloadOf returns the workload of a recommendation. A source such as Prometheus reports a kind without its API group. The group is then
@@ -136,6 +144,8 @@ func (v *Recommender) workloadOf(r *tidemarkv1.Recommendation) relay.Workload {
 	return w
 }
 
+// podsOf returns the pods of a workload. Some pods tell their workload only by the name of their ReplicaSet or Job (isByName). Their API
+// group is unknown, so they count for a workload of any group.
 func (v *Recommender) podsOf(w relay.Workload) []*pod {
 	return slices.DeleteFunc(v.pods.OfAnyGroup(w), func(p *pod) bool { return p.workload != w && !p.isByName })
 }
@@ -161,6 +171,8 @@ func (v *Recommender) Run(ctx context.Context, paused func() agent.Pause) error 
 	for range workers {
 		running.Go(func() { v.work(ctx) })
 	}
+	// Every status depends on whether the agent is paused and has read all recommendations. Both are polled, and a change of either queues
+	// all autoscalers.
 	pause, hasSynced := agent.NotPaused, false
 	wait.UntilWithContext(ctx, func(context.Context) {
 		if nowPause, nowSynced := v.pause(), v.HasSynced(); nowPause != pause || nowSynced != hasSynced {
@@ -235,7 +247,10 @@ func (v *Recommender) publish(ctx context.Context, a *autoscaler, begin *tidemar
 	return err
 }
 
-// statusOf returns the status that an autoscaler should have. begin is as for publish.
+// statusOf returns the status that an autoscaler should have. begin is a recommendation whose change should start now, or nil.
+//
+// A step is the change of one request, of CPU or of memory. The status asks for a step only if it belongs to begin, or if the status
+// already asks for it. While the agent is paused, it asks for none.
 func (v *Recommender) statusOf(a *autoscaler, begin *tidemarkv1.Recommendation) status {
 	provided := condition{Type: providedCondition, Status: metav1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	recommendations, missing := v.Of(a.workload)
@@ -255,7 +270,12 @@ func (v *Recommender) statusOf(a *autoscaler, begin *tidemarkv1.Recommendation) 
 			provided.Reason, provided.Message = "ChangeRefused", obstacle.Error()
 		}
 		begins := c.recommendation.GetService() == begin.GetService() && sameTarget(c.recommendation, begin)
-		maps.DeleteFunc(steps, func(d dimension, s step) bool { return pause != agent.NotPaused || !begins && !c.isUnderWay(d, s) })
+		maps.DeleteFunc(steps, func(d dimension, s step) bool {
+			if pause != agent.NotPaused {
+				return true
+			}
+			return !begins && !c.isUnderWay(d, s)
+		})
 		if entry := c.status(steps); len(entry.Target) > 0 {
 			next.Recommendation.Containers = append(next.Recommendation.Containers, entry)
 		}
@@ -300,7 +320,8 @@ func (v *Recommender) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (
 	return size, err
 }
 
-// ApplyWithLimits asks VPA for a change, and succeeds once all pods have it.
+// ApplyWithLimits asks VPA for a change. It does not block: it returns an error from relay.Wait or relay.WaitToStart until all pods have
+// the new size, and then returns their requests and limits.
 func (v *Recommender) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recommendation) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
 	w := v.workloadOf(r)
 	a := v.acting(w)
@@ -328,12 +349,14 @@ func (v *Recommender) ApplyWithLimits(ctx context.Context, r *tidemarkv1.Recomme
 	const waiting = "%s has the target, and so have %d of %d pods"
 	switch done, hasBegun := c.progress(steps); {
 	case done > 0 && done == len(c.replicas):
-		has := withoutNudges(c.running[0])
-		return &tidemarkv1.Size{CpuMillis: int32(has.CPURequest), MemoryBytes: has.MemoryRequest},
-			&tidemarkv1.Limits{CpuMillis: int32(has.CPULimit), MemoryBytes: has.MemoryLimit}, nil
+		// Tidemark's Kubernetes agent may have added a few pages of memory to make the kubelet repeat a resize. They do not count.
+		applied := withoutNudges(c.running[0])
+		return &tidemarkv1.Size{CpuMillis: int32(applied.CPURequest), MemoryBytes: applied.MemoryRequest},
+			&tidemarkv1.Limits{CpuMillis: int32(applied.CPULimit), MemoryBytes: applied.MemoryLimit}, nil
 	case hasBegun:
 		return nil, nil, relay.Wait(waiting, a, done, len(c.replicas))
 	default:
+		// No pod has been reduced yet. The server limits the scale-downs per hour, and may let another service go in place of this one.
 		return nil, nil, relay.WaitToStart(r, waiting, a, done, len(c.replicas))
 	}
 }

@@ -1,5 +1,6 @@
 // Package policyimport implements `tidemark policy import`. It turns VerticalPodAutoscalers and TidbClusterAutoScalers into a policy file,
-// which has the settings by which Tidemark sizes services. Whatever has no equivalent becomes a note for the user.
+// which has the settings by which Tidemark sizes services. Here a service is a workload, named namespace/name. A setting that has no
+// equivalent becomes a note, which is a line of text for the user.
 package policyimport
 
 import (
@@ -32,9 +33,9 @@ type manifest struct {
 type Importer struct {
 	Namespace string // of manifests that name none
 
-	policies strings.Builder // the YAML of the policies for TidbClusterAutoScalers
-	services map[string]bool
-	vpas     merged[vpaPolicy]
+	policies strings.Builder   // the YAML of the policies for TidbClusterAutoScalers
+	services map[string]bool   // the services for which an autoscaler has been added
+	vpas     merged[vpaPolicy] // the settings from VerticalPodAutoscalers; services with equal settings share a policy
 	notes    merged[string]
 }
 
@@ -113,8 +114,9 @@ func (i *Importer) addDocument(document []byte) error {
 	if err := strictjson.UnmarshalCaseSensitivePreserveInts(encoded, &top); err != nil {
 		return fmt.Errorf("it is not a Kubernetes manifest: %w", err)
 	}
+	// The document is either a list or a single object, so both its items and the document itself are tried.
 	for _, m := range append(top.Items, top) {
-		kind := cmp.Or(m.Kind, strings.TrimSuffix(top.Kind, "List")) // The items of the API server's own lists have none.
+		kind := cmp.Or(m.Kind, strings.TrimSuffix(top.Kind, "List")) // In a list from the API server, the items have no kind.
 		var err error
 		switch kind {
 		case "VerticalPodAutoscaler":

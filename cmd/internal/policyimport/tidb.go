@@ -23,8 +23,10 @@ import (
 )
 
 // This file imports the TiDB operator's TidbClusterAutoScaler, which the operator last had in its release 1.6.1. That autoscaler adds
-// groups of replicas beside the cluster's own TiKV or TiDB pods, and each group can have another size. Each of the two components becomes a
-// policy with the field groups, which has a template for each size.
+// groups of replicas beside the cluster's own TiKV or TiDB pods, and each group can have another size.
+//
+// TiKV and TiDB each become one policy, which is an entry of Tidemark's policy file. The policy's rule says when replicas are added: by a
+// CPU threshold, or as an external recommender says. Its field groups has a template for each size of replica.
 
 type spec struct {
 	Cluster struct {
@@ -115,10 +117,13 @@ func (i *Importer) addComponent(service string, c *component) error {
 	for _, template := range templates {
 		fmt.Fprintf(&i.policies, "        - {%s}\n", template)
 	}
+	// An interval that the autoscaler leaves out gets the operator's default.
 	fmt.Fprintf(&i.policies, "      scale_out_interval: %ds\n      scale_in_interval: %ds\n", *cmp.Or(c.ScaleOut, new(uint32(300))), *cmp.Or(c.ScaleIn, new(uint32(500))))
 	return nil
 }
 
+// convertExternal converts a component that asks an HTTP endpoint for its replicas. It returns the YAML that follows "rule:", and the YAML
+// fields of each template. A separate command has to poll the endpoint, which a note tells the user.
 func (i *Importer) convertExternal(service string, c *component) (rule string, templates []string, err error) {
 	endpoint := c.External.Endpoint
 	if c.External.MaxReplicas <= 0 {
@@ -134,6 +139,8 @@ func (i *Importer) convertExternal(service string, c *component) (rule string, t
 	return " external", []string{fmt.Sprintf("name: external, max_replicas: %d", c.External.MaxReplicas)}, nil
 }
 
+// convertRules converts a component that scales by CPU thresholds. It returns the YAML that follows "rule:", and the YAML fields of each
+// template.
 func (i *Importer) convertRules(service string, c *component) (rule string, templates []string, err error) {
 	for _, name := range slices.Sorted(maps.Keys(c.Rules)) {
 		if name != "cpu" {
@@ -176,6 +183,7 @@ func (i *Importer) convertRules(service string, c *component) (rule string, temp
 	return rule, templates, nil
 }
 
+// percent formats a share such as 0.8 as "80%". It rounds to four decimals, to hide the error of floating-point numbers.
 func percent(share float64) string {
 	return strconv.FormatFloat(math.Round(share*1e6)/1e4, 'f', -1, 64) + "%"
 }
@@ -211,7 +219,7 @@ var notInNames = regexp.MustCompile(`[^a-z0-9]+`)
 
 // groupName returns a name that Kubernetes allows, and that is not taken.
 func groupName(original string, taken []string) string {
-	const longest = 17 // which leaves room for a number
+	const longest = 17 // A group's name has at most 20 characters, which leaves room for a suffix such as "-2".
 	stem := notInNames.ReplaceAllString(strings.ToLower(original), "-")
 	stem = cmp.Or(strings.Trim(stem[:min(len(stem), longest)], "-"), "group")
 	name := stem

@@ -20,8 +20,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file converts one VerticalPodAutoscaler into the YAML fields of Tidemark's policies: one policy for each container that it names,
-// and one for all other containers. A setting that has no equivalent becomes a note for the user.
+// This file converts one VerticalPodAutoscaler into the YAML fields of Tidemark's policies, which are the settings by which it sizes
+// containers. There is one policy for each container that the autoscaler names, and one for all other containers. A setting that has no
+// equivalent becomes a note for the user.
 
 type vpaSpec struct {
 	TargetRef struct {
@@ -51,7 +52,7 @@ type containerPolicy struct {
 	Resources []string                     `json:"controlledResources"` // nil means both
 	Values    string                       `json:"controlledValues"`
 
-	StartupBoost startupBoost `json:"startupBoost"` // it replaces that of the pod
+	StartupBoost startupBoost `json:"startupBoost"` // replaces spec.startupBoost for this container
 }
 
 type startupBoost struct {
@@ -63,7 +64,7 @@ type startupBoost struct {
 	} `json:"cpu"`
 }
 
-// vpaMode is a mode, which may be Off. Without quotes, YAML 1.1 reads that as false.
+// vpaMode is an updateMode or a container's mode. It accepts false for Off, because YAML 1.1 reads an unquoted Off as a boolean.
 type vpaMode string
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -79,10 +80,10 @@ var vpaResources = map[string]size.Resource{"cpu": size.CPU, "memory": size.Memo
 // vpaImport converts one autoscaler.
 type vpaImport struct {
 	*Importer
-	service    string
+	service    string                      // the workload, as namespace/name
 	modes      map[string]recommender.Mode // by resource, unless a container's policy turns it off
-	disruption recommender.Disruption
-	boost      startupBoost // of the pod
+	disruption recommender.Disruption      // whether pods may be restarted
+	boost      startupBoost                // of the pod
 }
 
 func (v *vpaImport) notef(format string, args ...any) {
@@ -100,6 +101,8 @@ func (i *Importer) addVPA(m manifest) error {
 	}
 	namespace := cmp.Or(m.Metadata.Namespace, i.Namespace)
 	workload := s.TargetRef.Name
+	// targetRef may be an operator's custom resource, while Tidemark names the service after the StatefulSet or Deployment that the
+	// resource owns. The user can name that workload in an annotation, as KIND/NAME.
 	annotation, isAnnotated := m.Metadata.Annotations[kube.VPAWorkloadAnnotation]
 	if isAnnotated {
 		_, workload, _ = strings.Cut(annotation, "/")
@@ -114,6 +117,7 @@ func (i *Importer) addVPA(m manifest) error {
 	if !i.claim(v.service) {
 		return fmt.Errorf("spec.targetRef: another autoscaler is for %s too: import one of them", v.service)
 	}
+	// The API group of a custom resource has a dot, unlike apps and batch.
 	if group, _, _ := strings.Cut(s.TargetRef.APIVersion, "/"); strings.Contains(group, ".") && !isAnnotated {
 		v.notef("the target is the custom resource %.63q; if that owns a StatefulSet or Deployment of another name, the policy selects nothing: "+
 			"annotate the VPA with %s: StatefulSet/NAME, and import it again", s.TargetRef.Kind, kube.VPAWorkloadAnnotation)
@@ -124,6 +128,7 @@ func (i *Importer) addVPA(m manifest) error {
 	if err := v.readUpdatePolicy(&s); err != nil {
 		return fmt.Errorf("spec.updatePolicy.%w", err)
 	}
+	// This call only validates spec.startupBoost, so that an error names the right field. addPolicy writes the line.
 	if _, err := v.boostLine(v.boost); err != nil {
 		return fmt.Errorf("spec.%w", err)
 	}
@@ -137,6 +142,8 @@ func (i *Importer) addVPA(m manifest) error {
 // may be restarted. Its errors begin with the name of a field, so that the caller can prepend the path.
 func (v *vpaImport) readUpdatePolicy(s *vpaSpec) error {
 	update, mode := s.UpdatePolicy, recommender.ModeEnforce
+	// VPA evicts pods only if there are minReplicas of them, by default two. Rolling likewise restarts a pod only while another one serves,
+	// and Restart also restarts a single replica.
 	v.disruption = recommender.DisruptionRolling
 	if update.MinReplicas == 1 {
 		v.disruption = recommender.DisruptionRestart
@@ -171,7 +178,8 @@ func (v *vpaImport) readUpdatePolicy(s *vpaSpec) error {
 	return nil
 }
 
-// addPolicies adds a policy for each named container, and one for all others. An autoscaler does not say which is the main one.
+// addPolicies adds a policy for each named container, and then one for all others. Tidemark tells a pod's main container from its sidecars,
+// but an autoscaler does not, so the policies select containers by name alone.
 func (v *vpaImport) addPolicies(containers []containerPolicy) error {
 	others := containerPolicy{Name: "*"}
 	var named []containerPolicy
@@ -210,7 +218,8 @@ func (v *vpaImport) addPolicy(c containerPolicy) error {
 		}
 	}
 	for r := range modes {
-		if c.Mode == "Off" || c.Resources != nil && !slices.Contains(c.Resources, r) {
+		isControlled := c.Resources == nil || slices.Contains(c.Resources, r)
+		if c.Mode == "Off" || !isControlled {
 			modes[r] = recommender.ModeOff
 		}
 	}
@@ -236,7 +245,8 @@ func (v *vpaImport) addPolicy(c containerPolicy) error {
 	return nil
 }
 
-// boostLine returns the line for startup_boost, or "" if there is no boost. Its errors begin with a field.
+// boostLine returns the policy's line for startup_boost, which is extra CPU while a pod starts, or "" if there is no boost. Its errors
+// begin with the name of a field, so that the caller can prepend the path.
 func (v *vpaImport) boostLine(boost startupBoost) (string, error) {
 	const mostFactor, mostSeconds = 100, int32(recommender.StartTime / time.Second)
 	var amount string
@@ -277,13 +287,14 @@ func (v *vpaImport) bounds(c containerPolicy) (lines string, err error) {
 		return "", err
 	}
 	var step size.Size
-	builtIn := policy.Default().ForMain("", "", nil)
+	builtIn := policy.Default().ForMain("", "", nil) // the values of all fields that a policy leaves out
 	for name, r := range vpaResources {
 		high := most.Get(r)
 		if high > 0 && high < least.Get(r) {
 			return "", fmt.Errorf("minAllowed.%s is above maxAllowed.%[1]s: lower it", name)
 		}
-		// A policy is invalid if the built-in minimum or step is above its maximum.
+		// A policy is invalid if the built-in minimum or step is above its maximum, so a small maxAllowed has to lower them. FineStep is
+		// Tidemark's step for small amounts. An amount of 0 means that the bound is not set.
 		if high > 0 && high < builtIn.Min.Get(r) && least.Get(r) == 0 {
 			least.Set(r, high)
 		}

@@ -9,19 +9,21 @@ import (
 // This file prints the policies that `tidemark policy import` has made from VerticalPodAutoscalers. Workloads with the same settings share
 // one policy.
 
-// vpaPolicy is the policy for the container of a name, or for all other containers if the name is *. fields is its YAML.
+// vpaPolicy has the settings for one container, or for all other containers if container is "*". fields is those settings as YAML.
 type vpaPolicy struct{ container, fields string }
 
 // withoutVPA is the last policy in the file, for all workloads without a VerticalPodAutoscaler. They would otherwise get the built-in
-// policy, whose mode is enforce, so Tidemark would resize workloads that VPA has left alone.
+// policy, which applies its recommendations, so Tidemark would resize workloads that VPA has left alone.
 const withoutVPA = `  - name: "without-vpa"
     services: ["*/*"]
     mode: observe-only
 `
 
-// vpaPolicies returns one policy for all containers that have the same name and settings. Those for * come last.
+// vpaPolicies returns the YAML of one policy for each distinct vpaPolicy, with the services (workloads, as namespace/name) that share it. A
+// container gets the first policy that matches, so the policies for "*" come after those for named containers. include_main makes a policy
+// match a pod's main container too, and not only its sidecars.
 func (i *Importer) vpaPolicies() string {
-	const mostServices = 1000 // in one list of a policy file
+	const mostServices = 1000 // the most that one policy may list
 	if len(i.vpas.values) == 0 {
 		return ""
 	}
@@ -38,7 +40,8 @@ func (i *Importer) vpaPolicies() string {
 			}
 			name := policyName(words...)
 			uses[name]++
-			if uses[name] > 1 { // The names of workloads may have dots.
+			// The words are joined by dots, which a workload's name may contain too. So two policies can end up with the same name.
+			if uses[name] > 1 {
 				name = policyName(name, fmt.Sprint("_", uses[name]))
 			}
 			fmt.Fprintf(text, "  - name: %q\n    services:%s\n    containers: [%q]\n    include_main: true\n%s", name, yamlList(services), p.container, p.fields)
@@ -47,7 +50,7 @@ func (i *Importer) vpaPolicies() string {
 	return named.String() + others.String() + withoutVPA
 }
 
-// yamlList returns what follows the colon of a field of a policy.
+// yamlList formats the value of a policy's field as a YAML list: on the same line for one item, and otherwise with a line for each.
 func yamlList(items []string) (text string) {
 	if len(items) == 1 {
 		return fmt.Sprintf(" [%q]", items[0])

@@ -17,6 +17,11 @@ import (
 //
 // For example, a container has a request of 1Gi and a limit of 2Gi. By default, a scale-down lowers only the request, and a raise after an
 // OOM kill lifts both. With LimitsRatio, the limit always stays at twice the request.
+//
+// A service is one container of a workload. The type facts holds its policy and its history, and a draft is the decision that is being
+// computed from them. Temporary CPU is added for a surge of load and taken back afterwards, and lasting CPU is the rest. A pin is a size
+// that a person has chosen. A guardrail is a check that holds a change back, such as a cool-down. History.limitProtects says that the
+// memory request follows recent usage, while a higher limit covers the rare peaks.
 
 func (c *Change) capacity(r size.Resource) int64 { return cmp.Or(c.Limits.Get(r), c.Size.Get(r)) }
 
@@ -31,8 +36,9 @@ func (c *Change) cpuLimit() int64 {
 // keepsLimit reports whether the limit of a resource is sized apart from its request. A floor that the limit satisfies then does not keep
 // the request up.
 //
-// As a rule, it is false for a limit that equals its request, even if limitFalls says that the limit is going to stay. An agent that knows
-// only requests would lower that limit anyway, so the first scale-down has to pass all checks for a lower limit.
+// As a rule, it is false for a limit that equals its request, even if the recommendation is going to leave that limit as it is. Some agents
+// (the components that apply sizes) know only requests, and would lower such a limit together with its request. So the first scale-down has
+// to pass all checks for a lower limit.
 func (f *facts) keepsLimit(r size.Resource) bool {
 	h := f.history
 	if r == size.Memory && h.limitProtects {
@@ -50,7 +56,9 @@ func (f *facts) limitFalls(r size.Resource) bool {
 		return false
 	case !h.Limits.Known, f.policy.Limits == LimitsRatio, h.mayBeGuaranteed():
 		return true
-	default: // A heap or a cache that fills its limit would fill it just the same above a lower request.
+	// The limit equals the request, and normally stays. The exceptions are a heap that is sized from the limit, and a page cache that the
+	// policy asks to shrink in steps. Both would fill the old limit just the same above a lower request.
+	default:
 		return r == size.Memory && (f.settingMayFollow() || f.policy.PageCache == PageCacheProbe)
 	}
 }
@@ -62,7 +70,8 @@ func (h *History) mayBeGuaranteed() bool {
 }
 
 // isBurstableAnyway reports whether something else keeps the pods from being Guaranteed, so that the request and the limit of r can change
-// without changing the QoS class. If both resources have a limit above their request, CPU is the one that has to keep its gap.
+// without changing the QoS class. That may be another container (Pods.Burstable), or the other resource. If both resources have a limit
+// above their request, each must not rely on the other, so only memory is free to close its gap.
 func (h *History) isBurstableAnyway(r size.Resource) bool {
 	if r == size.CPU {
 		return h.Pods.Burstable || h.unlimited(size.Memory)
@@ -74,6 +83,7 @@ func (h *History) isBurstableAnyway(r size.Resource) bool {
 // for reasons that lie outside of its pod, and if it fails, the whole pod fails.
 func sidecarLimits(f *facts) (floors []Floor) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		// The floor is at the present amount, without temporary CPU, and has no end.
 		if name := f.policy.UnnamedSidecar; name != "" && f.ruleSizes(r) && f.limitFalls(r) {
 			message := fmt.Sprintf("the sidecar's limit would fall too; it waits until a policy has containers: [%.63s]", name)
 			floors = append(floors, f.holdLasting(r, Reason{reason.UpOnly, message}, time.Time{}))
@@ -97,7 +107,7 @@ func (f *facts) cpuLimitMayFall() bool {
 	return f.showsCPULimit
 }
 
-// NeedsCPUHeadroom reports whether usage should stay well below the CPU request. It is known only within Decide.
+// NeedsCPUHeadroom reports whether usage should stay well below the CPU request. The answer is valid only while Decide runs.
 func (h *History) NeedsCPUHeadroom() bool { return h.needsCPUHeadroom }
 
 // idleMillis is the mean usage below which a service counts as nearly idle.
@@ -112,7 +122,7 @@ func (f *facts) needsCPUHeadroom() bool {
 	case h.Pods.BoundToNodes && !f.policy.ForSidecar:
 		return true // Neither another replica nor another node can take its load.
 	case h.Autoscaler.Scales() && !h.Autoscaler.ByCPU && !f.policy.ForSidecar:
-		return true // The load of each replica grows until the autoscaler adds one, and no simulation of it has counted that.
+		return true // The load of each replica grows until the autoscaler adds one, and only scaling by CPU is simulated.
 	case !f.policy.ForSidecar && !h.Autoscaler.ByCPU && h.meanCPU() < idleMillis:
 		return true // A single call from a client doubles its usage, and the headroom costs next to nothing.
 	case h.Pods.Engine != "":
@@ -140,7 +150,7 @@ func (h *History) showsCPULimit() bool {
 func (f *facts) allowedLimit(r size.Resource, needed int64) int64 {
 	steps := f.policy
 	if r == size.Memory {
-		steps = f.policyForLimits
+		steps = f.policyForLimits // without the fine steps of a request that follows the usage
 	}
 	return min(steps.roundUp(r, needed), max(f.policy.bounds().high.Get(r), f.history.capacity(r)))
 }
@@ -163,7 +173,8 @@ func (d *draft) limitFloor(r size.Resource) (highest *Floor) {
 	return highest
 }
 
-// raiseLimit notes the limit that the floors ask for, as far as the policy allows it.
+// raiseLimit notes the limit that the floors ask for, as far as the policy allows it. If the policy allows less, it also records that as a
+// reason.
 func (d *draft) raiseLimit(r size.Resource) {
 	floor := d.limitFloor(r)
 	if floor == nil {
@@ -200,12 +211,12 @@ func (f *facts) requestFor(r size.Resource, capacity int64) int64 {
 	return int64(math.Ceil(float64(f.history.Current.Get(r))*(float64(capacity)/float64(f.history.capacity(r))) - 1e-3))
 }
 
-// largestRequest returns the highest memory request that takes the limit no higher than a capacity, but at least the current one.
+// largestRequest returns the highest memory request that does not take the limit above a capacity. It is at least the current request.
 func (f *facts) largestRequest(capacity int64) int64 {
 	const r = size.Memory
 	request := f.requestFor(r, capacity)
 	if f.keepsLimit(r) {
-		request = max(capacity, f.history.capacity(r)) - 1
+		request = max(capacity, f.history.capacity(r)) - 1 // The request has to stay below such a limit.
 	}
 	return max(f.policy.roundMemoryDown(request), f.history.Current.Get(r))
 }
@@ -222,6 +233,9 @@ func (f *facts) reachableCapacity(most int64) int64 {
 }
 
 // limitsFor returns the limits that go with new requests. A pod stays in its QoS class.
+//
+// It starts from limits that keep their present ratio to the requests. It then replaces those that are sized apart from their request, and
+// keeps up those that a scale-down does not lower. Last, a pin may set a limit, and the end of a pin may restore the limit from before it.
 func (d *draft) limitsFor(requests size.Size) size.Limits {
 	limits := d.CurrentLimits.Scaled(d.Current, requests)
 	if requests.CPUMillis == d.lastingCPU.RequestMillis && requests.CPUMillis != d.Current.CPUMillis {
@@ -231,6 +245,7 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 	}
 	lasting := size.Limits{CPUMillis: d.lastingCPU.LimitMillis, MemoryBytes: d.CurrentLimits.MemoryBytes}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		// The request is set by a pin, or returns to its amount from before a pin or a minimum.
 		isPinned := d.exactPin(r) != nil || d.isReverting(r)
 		switch {
 		case isPinned && !d.history.hasLimitAboveRequest(r): // Request and limit are equal, so a person who pins the request means both.
@@ -250,8 +265,11 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 	return limits
 }
 
-// keptLimit returns the limit for a new request, where the limit is sized apart from the request. scaled is the limit that would keep their
-// present ratio. A lasting raise of the limit stops there, so a guardrail that holds the request back holds the limit back too.
+// keptLimit returns the limit for a new request, where the limit is sized apart from the request. The limit stays as it is, unless a floor
+// needs more, a surge changes it, or the request reaches it.
+//
+// scaled is the limit that would keep the present ratio to the request. A floor raises the limit no higher than scaled. So if a guardrail
+// holds the request back, it holds the limit back too.
 func (d *draft) keptLimit(r size.Resource, request, scaled int64) int64 {
 	if r == size.Memory && d.history.limitProtects && request > d.Current.MemoryBytes {
 		// This request follows the usage, so its ratio to the limit means nothing.

@@ -15,6 +15,10 @@ import (
 // The policy's rule computes a need from the usage. Floors raise that need: each is the least that the service should have for one cause,
 // such as a past OOM kill. The need is rounded to a size that the policy allows, and guardrails such as a cool-down then hold back what may
 // not change yet. An override is a size that a person has set for a time: a pin (a chosen size) or a minimum.
+//
+// The recommended size is what the service should have, and the target is the part of that change which may be made now. An agent is the
+// component that applies the target. Temporary CPU is added for a surge of load and taken back afterwards, and lasting CPU is the rest. The
+// type facts holds the policy, the history, and what follows from those two alone. A signal is an event such as an OOM kill.
 
 // Decision is how big a service should be, and why.
 type Decision struct {
@@ -33,7 +37,8 @@ type Decision struct {
 	Disruption        Disruption  // whether this change may restart replicas; never more than PolicyDisruption
 	PolicyDisruption  Disruption  // what the policy allows, such as for an urgent raise or a move to another node
 
-	// Modes are those of the policy, unless a pin overrules a mode that the service's team has set.
+	// Modes say which changes Tidemark may make of each resource. They are those of the policy, unless a pin overrules a mode that the
+	// service's team has set.
 	Modes Modes
 
 	// NeedsRestart says that a lower memory limit in Target must not be applied to running replicas.
@@ -41,12 +46,12 @@ type Decision struct {
 
 	Groups []Group // all groups of replicas beside the service, if the policy has groups
 
-	// Provisional estimates what Recommended will be once certain holds end. It assumes that the service is old enough for a scale-down,
-	// that its usage has no gaps, that an unknown memory setting does not exist, and that it can be restarted. It is zero if the estimate
-	// equals Recommended.
+	// Provisional estimates what Recommended will be once the service can be scaled down. It assumes that the service is old enough, that
+	// its usage has no gaps, that it has no heap or cache of unknown size, and that it can be restarted. It is zero if the estimate equals
+	// Recommended.
 	Provisional size.Size
-	// ManifestMemoryBytes is the memory request for a size that stays for weeks, such as one in Git. It covers the whole memory window.
-	// It is 0 unless Recommended follows the usage of the last day, which the reason FOLLOWS_USAGE says too.
+	// ManifestMemoryBytes is the memory request for a size that stays for weeks, such as one in Git. It covers the peak of the whole memory
+	// window, 8 days by default. It is 0 unless Recommended follows the usage of the last day, which the reason FOLLOWS_USAGE says too.
 	ManifestMemoryBytes int64
 	// Withheld is true, by resource, where the recommended change should not be made by hand either: the policy forbids it, or the
 	// data are in doubt.
@@ -77,11 +82,13 @@ type Decision struct {
 	Adjustments [3]Adjustment
 	// Verdicts say, by resource, which one of the reasons decides and what holds it back.
 	Verdicts [3]Verdict
-	// Lasting is zero unless a part of the CPU in Current, Recommended or Target is temporary. Provisional and Partial have no such part.
+	// Lasting has the CPU of Current, Recommended and Target without its temporary part. It is zero if nothing is temporary. Provisional
+	// and Partial never have a temporary part.
 	Lasting LastingCPU
-	// Overrides is zero unless the service has a minimum for certain hours, or a pin that ends.
+	// Overrides has the sizes for manifests and for savings if the size varies over time. It is zero unless the service has a minimum for
+	// certain hours, or a pin that ends.
 	Overrides OverrideSizes
-	// StartupBoost is that of the policy, if the policy enforces CPU.
+	// StartupBoost is the extra CPU that the policy gives a container for its start. It is zero unless the policy enforces CPU.
 	StartupBoost StartupBoost
 	// Expires is when the service should be evaluated again: a deciding floor or a guardrail's wait ends, or an override begins. It is zero
 	// if nothing of that kind is due. Floors from the load of the last minutes count only if they are temporary.
@@ -138,6 +145,9 @@ var allStages = stages{
 
 // guardrails are the checks that can hold a recommended change back. The first one that objects does not end the list: all are checked, and
 // their reasons appear in this order.
+//
+// A check in delays ends at a known time, and one in holds does not. A guardrail may exempt a rescue (an urgent and lasting raise, such as
+// after an OOM kill), the temporary CPU of a surge, or what an override asks for.
 var guardrails = []guardrail{
 	{holds: unknownSize},
 	{holds: neededMemory},
@@ -156,7 +166,7 @@ var guardrails = []guardrail{
 
 // Decide says how big the service should be. The package's documentation describes the stages.
 func Decide(p *Policy, h *History) Decision {
-	if h.Group != "" {
+	if h.Group != "" { // The service is a further group of another service's replicas, and is sized in the decision for that one.
 		return keepGroup(p, h)
 	}
 	// Kinds of signals that the policy only observes must not affect the size, so they are left out of the history.
@@ -187,8 +197,9 @@ func decide(p *Policy, h *History, s *stages) Decision {
 	return s.decideFromFacts(s.prepareFacts(p, h))
 }
 
-// prepareFacts returns the facts, including the revert of each override that has ended. Whether a service returns to its earlier size
-// depends on what it would have without the override, so this may run the stages on a history without it.
+// prepareFacts returns the facts for a decision. When an override ends, the service may return at once to the size that it had before,
+// which is called a revert. Whether it does depends on what the service would need without the override. So prepareFacts may run the stages
+// once more, on a history and a policy without the override.
 func (s *stages) prepareFacts(p *Policy, h *History) *facts {
 	f := newFacts(p, *h)
 	f.revertEndedOverrides(h, func(without *History) Decision {
@@ -200,11 +211,14 @@ func (s *stages) prepareFacts(p *Policy, h *History) *facts {
 
 // decideFromFacts finds the floors, computes the recommended size and the target, and fills in the rest of the decision.
 func (s *stages) decideFromFacts(f *facts) Decision {
+	// If the mode no longer lets Tidemark change CPU, the service first has to give back any temporary CPU that it still has.
 	f, floors := f.withoutForbiddenTemporaryCPU(f.findFloors(s.floors))
 	d := s.findTarget(f, floors)
+	// CPU is temporary in two cases: during a surge, and when a request that follows the load takes the limit up with it. A limit that
+	// rises for a minimum of the service's team is meant to last.
 	followsLoadInPlace := d.mayGetTemporaryCPU && d.followsLoad(size.CPU)
-	lendsLimit := followsLoadInPlace && d.raisesCPULimit() && d.overrideCause(size.CPU) != reason.TeamMinimum
-	if d.isSurging() || lendsLimit {
+	raisesLimitTemporarily := followsLoadInPlace && d.raisesCPULimit() && d.overrideCause(size.CPU) != reason.TeamMinimum
+	if d.isSurging() || raisesLimitTemporarily {
 		// A part of the CPU is temporary. A second run without that part gives the lasting size, which belongs in templates and reports.
 		d.noteLasting(&s.findTarget(f.withoutSurge(floors)).Decision)
 	}
@@ -256,7 +270,8 @@ func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	return d
 }
 
-// isProvisional reports whether a hold is one of those that Decision.Provisional ignores.
+// isProvisional reports whether a reason against a scale-down is one of those that Decision.Provisional assumes away. It is false if so few
+// runs of the service were measured that even an estimate would be a guess.
 func isProvisional(hold Reason) bool {
 	if IsBarelySeen(hold) {
 		return false
@@ -307,10 +322,10 @@ func newDraft(f *facts) *draft {
 	if f.requestFollowsLoad() {
 		d.remarks = append(d.remarks, Reason{reason.FollowsLoad, "its CPU request follows the load, in place"})
 	}
-	if h.limitProtects {
+	if h.limitProtects { // The memory limit covers the rare peaks, so the request need not.
 		d.remarks = append(d.remarks, Reason{reason.FollowsUsage, "its memory request follows the usage, in place"})
 	}
-	if f.whyNotBurstable != "" {
+	if f.whyNotBurstable != "" { // The rule asks for such a request, but the service cannot have one.
 		d.remarks = append(d.remarks, Reason{reason.NotBurstable, "its memory request covers the whole window: " + f.whyNotBurstable})
 	}
 	if len(h.Usage) > 0 {
@@ -365,7 +380,8 @@ func (d *draft) isRescue(r size.Resource) bool {
 // follows the load are temporary too, but do not count here: they have their own exemptions from the guardrails.
 func (d *draft) isSurge(r size.Resource) bool { return d.Adjustments[r].Temporary && !d.followsLoad(r) }
 
-// isUrgent reports whether the recommended change of the resource brings something that the service cannot wait for.
+// isUrgent reports whether the recommended change of the resource brings something that the service cannot wait for. The policy may tie
+// resources together, so an urgent raise of one of those counts too.
 func (d *draft) isUrgent(r size.Resource) bool {
 	moving := d.policy.movingWith(r)
 	return slices.ContainsFunc(d.Floors, func(f Floor) bool {

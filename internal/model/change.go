@@ -13,7 +13,9 @@ import (
 )
 
 // This file answers questions about the size in a recommendation: how large its change is, which size belongs in a manifest, and what puts
-// the service at risk.
+// the service at risk. A service is one container of a workload, and an agent is the component that resizes its pods. A recommendation has
+// three sizes: the current one, the recommended one, and the target, which agents are asked to apply now. A change is withheld if it should
+// not even be made by hand, because the policy forbids it or the data are in doubt.
 //
 // A manifest stays for weeks, while an agent can resize pods at any time. So the size for a manifest leaves out what is only for the
 // moment: temporary CPU for a surge of load, a pin (a size that a person has chosen) with an end, and a memory request that follows the
@@ -33,16 +35,17 @@ func LargestChange(from, to size.Size) (largest float64) {
 	return largest
 }
 
-// ManifestSize returns the requests and limits that belong in the manifest of a service. These are the recommended ones without temporary
-// CPU, as far as they are not withheld and the policy's max_change allows. If the policy has minimums for certain hours, the highest
-// counts. A pin that ends does not count. The memory covers the peak of the whole memory window, even if the pods have less.
+// ManifestSize returns the requests and limits that belong in the manifest of a service. These are the recommended ones, without temporary
+// CPU, pins that end and withheld changes, and as far as the policy's max_change allows in one step. If the policy has minimums for certain
+// hours, the highest counts. The memory covers the peak of the whole memory window (8 days by default), even if the pods have less.
 func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	requests, limits := allowedSize(Lasting(r))
 	requests.MemoryBytes = LastingMemory(r, requests.MemoryBytes, limits.MemoryBytes)
 	return requests, limits
 }
 
-// LastingMemory raises a memory request to what a size needs that stays for weeks, but not above the limit. A limit of 0 is none.
+// LastingMemory raises a memory request that follows the last day's usage to the amount that a manifest needs, but not above the limit. A
+// limit of 0 is none.
 func LastingMemory(r *tidemarkv1.Recommendation, request, limit int64) int64 {
 	needed := r.GetManifestMemoryBytes()
 	return max(request, min(needed, cmp.Or(limit, needed)))
@@ -55,21 +58,25 @@ func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 		return requests, limits
 	}
 	recommended, recommendedLimits := SizeFromAPI(r.GetRecommended()), LimitsFromAPI(r.GetRecommendedLimits())
-	if r.GetPartial() != nil {
+	if r.GetPartial() != nil { // The policy's max_change allows only this part of the change at once.
 		recommended, recommendedLimits = SizeFromAPI(r.GetPartial()), LimitsFromAPI(r.GetPartialLimits())
 	}
+	// Planned is set if the size varies over time, because of a minimum for certain hours or a pin that ends. It has the size for the
+	// manifest.
 	hasOverride := r.GetPlanned() != nil && !isHeld(r)
 	if hasOverride {
 		recommended, recommendedLimits = SizeFromAPI(r.GetPlanned().GetManifest()), LimitsFromAPI(r.GetPlanned().GetManifestLimits())
 	}
-	if !r.GetSizesReplicas() { // An autoscaler that follows Tidemark would fight with the manifest.
+	// Replicas belong in the manifest only if the policy decides them. Otherwise the manifest would fight with an autoscaler.
+	if !r.GetSizesReplicas() {
 		recommended.Replicas = 0
 	}
 	for _, resource := range size.Resources {
 		if recommended.Get(resource) == 0 {
 			continue
 		}
-		// A scale-down may be withheld at night. That is no reason to keep the higher minimum for the day out of the manifest.
+		// Suppose that the policy has a high minimum for the day. At night a scale-down is recommended, and that may be withheld. The
+		// manifest still has to be raised to the minimum for the day.
 		keepsMinimum := hasOverride && recommended.Get(resource) > requests.Get(resource)
 		if slices.Contains(r.GetWithheld(), ResourceKey(resource)) && !keepsMinimum {
 			continue
@@ -82,8 +89,9 @@ func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	return requests, limits
 }
 
-// ForWholeWindow returns a recommendation for a client that sets a size for weeks, while an agent keeps the memory request of the pods near
-// the usage. The memory in the result covers the peak of the whole memory window. The result is a copy if anything differs.
+// ForWholeWindow adapts a recommendation for a client that sets a size for weeks, as in Git. If an agent resizes the pods in place, the
+// recommended memory request covers only the last day, which is too little for such a client. The memory in the result covers the peak of
+// the whole memory window. The result is a copy if anything differs.
 func ForWholeWindow(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if !r.GetHasInPlaceAgent() || r.GetManifestMemoryBytes() == 0 {
 		return r
@@ -96,7 +104,8 @@ func ForWholeWindow(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 		return r
 	}
 	r.Target.MemoryBytes = target
-	if cmp.Compare(target, current) != cmp.Compare(asked, current) { // The change has another direction now, and so another cause.
+	// A scale-down may have become a raise or no change. Its entry in Adjustments, which names the cause of the change, is then wrong.
+	if cmp.Compare(target, current) != cmp.Compare(asked, current) {
 		key := ResourceKey(size.Memory)
 		r.Adjustments = slices.DeleteFunc(r.Adjustments, func(a *tidemarkv1.Adjustment) bool { return a.GetResource() == key })
 		if target != current {
@@ -106,6 +115,7 @@ func ForWholeWindow(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	return r
 }
 
+// isHeld reports whether something forbids every change of the service, as when a person has put it on hold.
 func isHeld(r *tidemarkv1.Recommendation) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return reason.IsHold(why.GetCode()) })
 }
@@ -120,9 +130,11 @@ func Risks(r *tidemarkv1.Recommendation) (risks []string) {
 	return risks
 }
 
-// RisksOfSize is like Risks, and adds what may hurt a service although it has not yet: a node evicts and starves those pods first that use
-// more than they request. An OOM kill of the last 8 days counts also if the memory has been raised since, and an
-// older one only if it has not.
+// RisksOfSize is like Risks, and adds two risks that have done no harm yet: a missing request, and usage above the request. A node evicts
+// and starves such pods first.
+//
+// An OOM kill of the last 8 days, for which the summary has an OutOfMemoryTime, counts even if the memory has been raised since. An older
+// kill counts only while more memory is still recommended.
 func RisksOfSize(s *tidemarkv1.ServiceSummary) []string {
 	r := s.GetRecommendation()
 	risks, request := Risks(r), r.GetCurrent().GetMemoryBytes()
@@ -134,6 +146,7 @@ func RisksOfSize(s *tidemarkv1.ServiceSummary) []string {
 		risks = append(risks, reason.Risk(reason.KilledForMemory))
 	}
 	getsFirstRequest := request == 0 && r.GetTarget().GetMemoryBytes() > 0
+	// A request of 0 may also be unknown. But if the limits are known, the whole container was seen, so the request is missing.
 	lacksRequest := getsFirstRequest && r.GetCurrentLimits() != nil
 	if HasReason(r, reason.NoRequest) || lacksRequest {
 		risks = append(risks, "no request")

@@ -5,8 +5,9 @@ import "time"
 // MaxClockError is how far the clocks of two machines may differ before one of them counts as wrong.
 const MaxClockError = time.Minute
 
-// IsAhead reports whether a time that should have passed is so far in the future that its clock was wrong. Such a time does not tell
-// how recent something is. Nothing may wait for it, and it must not hide what has happened since the clock was corrected.
+// IsAhead reports whether the timestamp of a past event is so far in the future that the clock which wrote it was wrong. Such a timestamp
+// does not tell how recent the event is. Callers must not wait for it, as for the end of a cool-down, and must not take the event for newer
+// than those recorded after the clock was corrected.
 //
-// It compares the readings of the wall clock, even if the time also has a monotonic reading.
+// Round(0) drops a monotonic reading, so that the wall clock is compared.
 func IsAhead(t time.Time) bool { return time.Until(t.Round(0)) > MaxClockError }

@@ -19,8 +19,8 @@ func DescribeAmounts(s size.Size) string {
 	return strings.Join(amounts, " and ")
 }
 
-// DescribeChange says how two sizes differ: "memory from 2 GiB to 16 GiB". It names a limit only if that is not the request, and
-// returns "" if nothing changes.
+// DescribeChange says how two sizes differ: "memory from 2 GiB to 16 GiB". It mentions a limit only if the limit differs from the request,
+// before or after the change. A new amount of 0 is unknown, and is skipped. It returns "" if nothing changes.
 func DescribeChange(from, to size.Size, fromLimits, toLimits size.Limits) string {
 	var changes []string
 	add := func(name string, r size.Resource, from, to int64) {

@@ -8,14 +8,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A policy can scale a service by groups: further sets of replicas beside the service's own, each with its own size. The service itself is
-// then called the base. This file has the names of groups, and reads their sizes from a recommendation. A target is the size that an agent
-// is asked to apply now.
+// A service is one container of a workload, with all its replicas. A policy can scale a service by groups: further sets of replicas beside
+// the service's own, each with its own size. The service itself is then called the base. This file has the names of groups, and reads their
+// sizes from a recommendation. A target is the size that an agent, the component that applies recommendations, is asked to apply now.
 
 // GroupService returns the service under which the sizes and the usage of a group are reported.
 func GroupService(base, group string) string { return base + "." + group }
 
-// CutGroup undoes GroupService. The name alone does not make a service a group, as any other may have dots too.
+// CutGroup undoes GroupService. ok says only that the name could be that of a group, because other services may have dots in their names
+// too.
 func CutGroup(service string) (base, group string, ok bool) {
 	base, group, ok = strings.CutLast(service, ".")
 	if !ok || strings.ContainsAny(group, "/:") {
@@ -41,7 +42,7 @@ func SameGroupTargets(a, b *tidemarkv1.Recommendation) bool {
 	})
 }
 
-// GroupTargets returns the targets of the groups that change, as ReportScaling takes them once they are applied.
+// GroupTargets returns the targets of the groups that change, by name. An agent sends them in ReportScaling once it has applied them.
 func GroupTargets(r *tidemarkv1.Recommendation) map[string]*tidemarkv1.Size {
 	targets := map[string]*tidemarkv1.Size{}
 	for _, g := range r.GetGroups() {
@@ -70,6 +71,7 @@ func TargetWithGroups(r *tidemarkv1.Recommendation) size.Size {
 	return target
 }
 
+// lostGroupReplicas returns how many replicas the targets take away from groups. Groups that grow do not reduce that number.
 func lostGroupReplicas(r *tidemarkv1.Recommendation) (lost int64) {
 	for _, g := range r.GetGroups() {
 		lost += int64(max(0, g.GetCurrent().GetReplicas()-g.GetTarget().GetReplicas()))

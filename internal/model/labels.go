@@ -10,19 +10,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// LabelsMissing is the label of a service whose other labels are incomplete, because its source
-// cannot read them or there are too many. Its value is a short cause. The server does not scale
-// such a service down if a missing label could select another policy.
+// LabelsMissing is the label of a service (one container of a workload) whose other labels are incomplete, because they cannot be read or
+// are too large. Its value is a short cause. Policies select services by their labels, so the server does not scale such a service down if
+// a missing label could select another policy.
 const LabelsMissing = "tidemark.dev/labels-missing"
 
 const (
 	// MaxLabelBytes limits the names and values of all labels of a service.
 	MaxLabelBytes = 64 << 10
 
+	// holdLabel stops all changes of a service until a date.
 	holdLabel = labelname.OwnPrefix + "hold-until"
 )
 
-// LabelsOfCustomResource is the value of LabelsMissing for a custom resource that its source does not read.
+// LabelsOfCustomResource is the value of LabelsMissing if the workload is a custom resource whose labels are not read.
 const LabelsOfCustomResource = "custom-resource"
 
 // The values that storage gives to the label LabelsMissing.
@@ -41,7 +42,8 @@ func UsableLabels(labels map[string]string) map[string]string {
 	}
 	kept := map[string]string{}
 	for name, value := range labels {
-		if strings.HasPrefix(name, labelname.OwnPrefix) { // a hold with an unreadable date is still a hold
+		// Tidemark's own labels are repaired all the same. For example, holdLabel has to stop changes even if its date is unreadable.
+		if strings.HasPrefix(name, labelname.OwnPrefix) {
 			value = ValidText(value, MaxNameLength)
 		}
 		if utf8.ValidString(name) && utf8.ValidString(value) {
@@ -80,7 +82,8 @@ func checkLabels(labels map[string]string) (cause string) {
 	return cause
 }
 
-// labelRank is lowest for the labels that are dropped last.
+// labelRank is lowest for the labels that are dropped last. The three of rank 0 each forbid changes, so losing one would allow a resize
+// that must not happen.
 func labelRank(name string) int {
 	switch {
 	case name == holdLabel, name == LabelsMissing, name == LabelOutOfScope:

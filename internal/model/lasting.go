@@ -11,7 +11,9 @@ import (
 )
 
 // During a surge of load, a service gets extra CPU that is taken back afterwards. That CPU is called temporary, and the rest is lasting.
-// Manifests and reports of savings must not count temporary CPU, so this file removes it from a recommendation.
+// Manifests and reports of savings must not count temporary CPU, so this file removes it from a recommendation. A recommendation has three
+// sizes: the current one, the recommended one, and the target, which is to be applied now. If any of them includes temporary CPU, the field
+// LastingCpu has the CPU of all three without it.
 
 // Lasting returns a recommendation as it would be without temporary CPU. That is a copy if anything differs.
 func Lasting(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
@@ -24,6 +26,8 @@ func Lasting(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	setCPU(r.GetCurrent(), r.GetCurrentLimits(), lasting.GetCurrent())
 	setCPU(r.GetRecommended(), r.GetRecommendedLimits(), lasting.GetRecommended())
 	setCPU(r.GetTarget(), r.GetTargetLimits(), lasting.GetTarget())
+	// The adjustment says why and how the target changes the CPU. Drop it if no lasting change remains. Otherwise it now describes the
+	// lasting change, which does not share the urgency of the surge.
 	switch a := Adjustment(r, size.CPU); {
 	case proto.Equal(lasting.GetTarget(), lasting.GetCurrent()):
 		r.Adjustments = slices.DeleteFunc(r.Adjustments, func(other *tidemarkv1.Adjustment) bool { return other == a })
@@ -62,8 +66,10 @@ func LastingFromAPI(l *tidemarkv1.LastingCpu) recommender.LastingCPU {
 }
 
 // SavingsCPU returns the recommended CPU request that savings count. actual is the present request including temporary CPU. current and
-// recommended are the lasting requests. If the recommendation only keeps a part of the temporary CPU for good, that counts as neither a
-// saving nor a cost.
+// recommended are the lasting requests.
+//
+// For example, a service with 1 lasting core has 3 cores during a surge, and is recommended 2 for good. It only keeps a part of what it has
+// already, which counts as neither a saving nor a cost. So the result is the current 1 core.
 func SavingsCPU(actual, current, recommended int64) int64 {
 	if current < recommended && recommended <= actual {
 		return current

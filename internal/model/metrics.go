@@ -2,25 +2,26 @@ package model
 
 import "github.com/tidemark-project/tidemark/recommender"
 
-// This file lists the metrics that sources write for each replica. Most measure usage. The others report that something went wrong, such as
-// an OOM kill, and are called signals if the service is evaluated at once for them.
+// This file lists the metrics that sources, the components that collect usage, write for each replica of a service (one container of a
+// workload). Most metrics measure usage. The others report that something went wrong, such as an OOM kill. Those are called signals if the
+// server computes a new recommendation for the service as soon as one arrives.
 
 // The names of the metrics. Each has a row in Metrics.
 const (
 	MetricCPU             = "cpu_usage_cores"
 	MetricThrottled       = "cpu_throttled_seconds"     // of wall time, since the last sample
-	MetricCPUPressure     = "cpu_pressure"              // the share of the time in which it waited for CPU; no rule reads it
+	MetricCPUPressure     = "cpu_pressure"              // the share of the time spent waiting for CPU; no size depends on it
 	MetricStarting        = "replica_starting"          // 1 while the replica is younger than recommender.StartTime
-	MetricMemory          = "memory_resident_bytes"     // what cannot be given back
+	MetricMemory          = "memory_resident_bytes"     // the memory that the kernel cannot reclaim
 	MetricMemoryQueryPeak = "memory_query_peak_bytes"   // highest since the last sample
-	MetricMemoryKill      = "memory_kill_bytes"         // what the replica had when it was killed for lack of memory
-	MetricMemoryRefusal   = "memory_refusal_bytes"      // what the replica had when it refused requests for lack of memory
+	MetricMemoryKill      = "memory_kill_bytes"         // the memory that the replica had when it was OOM-killed
+	MetricMemoryRefusal   = "memory_refusal_bytes"      // the memory that the replica had when it refused work for lack of more
 	MetricMemoryNearLimit = "memory_near_limit_bytes"   // the limit that the replica's rising usage is about to reach
 	MetricMemoryEviction  = "memory_eviction"           // the usage above its request for which its node evicted the replica, or 1
-	MetricPageCache       = "memory_page_cache_bytes"   // what the kernel can take back; a sample holds for up to an hour
+	MetricPageCache       = "memory_page_cache_bytes"   // the memory that the kernel can reclaim; a sample counts for up to an hour
 	MetricMemoryPressure  = "memory_pressure_bytes"     // the limit at which the replica has been thrashing for about a minute
-	MetricDiskReads       = "disk_reads_per_cpu_second" // in that minute; it has the time of the MetricMemoryPressure
-	MetricDirectReads     = "direct_reads_percent"      // of the time, lost to reads that bypass the page cache
+	MetricDiskReads       = "disk_reads_per_cpu_second" // in the minute of a MetricMemoryPressure, and with the same timestamp
+	MetricDirectReads     = "direct_reads_percent"      // the share of the time lost to reads that bypass the page cache
 	MetricCrash           = "replica_crash"             // 1 when the replica failed, for any reason but an OOM kill
 
 	MetricCPUNearLimit = "cpu_near_limit_cores" // the usage of a replica that is above 90 % of its limit
@@ -34,21 +35,22 @@ const (
 	MetricThrottlingUnknown = "cpu_throttling_unknown" // the replica has a CPU limit, and its throttling is not measured
 )
 
-// UnknownCause is the value of a MetricCrash that may have been an OOM kill. It is the exit code of both.
+// UnknownCause is the value of a MetricCrash that may have been an OOM kill. 137 is the exit code after an OOM kill, but also after any
+// other SIGKILL.
 const UnknownCause = 137
 
 // Metric describes a kind of sample.
 type Metric struct {
 	Name string
-	// Signal says that a sample above 0 has its service evaluated at once. Other samples may wait to share an insert.
+	// Signal says that a sample above 0 has its service evaluated at once. Other samples may wait to be stored in a batch.
 	Signal bool
 	// Incident is the kind of incident, such as a crash or throttling, that a sample stands for in the recommender. It is nil for the other
 	// metrics.
 	Incident *recommender.IncidentKind
 }
 
-// Metrics are all that Tidemark knows, beside the kinds of signals that `schema apply --signal` adds. Tests compare the views, the
-// manual and the console with them.
+// Metrics lists all built-in metrics. Users can add further signals with `schema apply --signal`. Tests check that the database's views,
+// the manual and the web console agree with this list.
 var Metrics = []Metric{
 	{Name: MetricCPU},
 	{Name: MetricThrottled},
@@ -73,8 +75,8 @@ var Metrics = []Metric{
 	{Name: MetricCPUStarved, Signal: true, Incident: new(recommender.IncidentStarved)},
 }
 
-// IsSurge reports whether the metric is a shortage of CPU, with a value in cores. Load comes to many services at once, so such
-// signals wait behind the others.
+// IsSurge reports whether the metric is a shortage of CPU, with a value in cores. A surge of load hits many services at once, so the server
+// handles such signals after the others, such as OOM kills.
 func (m Metric) IsSurge() bool { return m.Incident != nil && m.Incident.IsCPU() }
 
 // MetricOf returns the name of the metric that reports a kind of incident.

@@ -1,5 +1,9 @@
-// Package model has the types that the server, storage, sources and agents share. It converts between them and the messages of the
-// API, and interprets those messages the same way for all. It does no I/O, and links no database driver.
+// Package model has the types that the server, storage, sources and agents share. It converts between them and the messages of the API, and
+// interprets those messages the same way for all. It does no I/O, and links no database driver.
+//
+// A service is not a Kubernetes Service, but one container of a workload, with all its replicas. Its name has the form tenant/name, where
+// the tenant is usually a namespace. A source reports the sizes and the usage of services to the server, and an agent applies the server's
+// recommendations. Both are called components.
 package model
 
 import (
@@ -55,8 +59,8 @@ func TimeFromAPI(t *timestamppb.Timestamp, fallback time.Time) time.Time {
 	return t.AsTime()
 }
 
-// MainService returns the service of a workload's main container, and whether the given service is one of its sidecars. The name
-// alone cannot tell, as services outside Kubernetes may have colons in theirs.
+// MainService returns the service of a workload's main container, and whether the given service is one of its sidecars. For the sidecar
+// "shop/web:proxy", it returns "shop/web". The name alone cannot tell, as services outside Kubernetes may have colons in theirs.
 func MainService(service string, workload *tidemarkv1.Workload) (main string, isSidecar bool) {
 	if workload.GetContainer() == "" {
 		return service, false
@@ -75,7 +79,7 @@ func Tenant(service string) string { return service[:max(0, strings.IndexByte(se
 // tenants.
 func MayApply(r *tidemarkv1.Recommendation, cluster, namespace string) bool {
 	switch named, tenant := r.GetWorkload().GetCluster(), Tenant(r.GetService()); {
-	case r == nil || HasReason(r, reason.WorkloadTaken):
+	case r == nil || HasReason(r, reason.WorkloadTaken): // Another service already sizes that workload.
 		return false
 	case cluster == "":
 		return true
@@ -101,7 +105,8 @@ func KindName(kind string) string {
 	return name
 }
 
-// APIGroup returns the rest of the kind. It is empty for a kind of Kubernetes, and for any other whose name is not ambiguous.
+// APIGroup returns the API group in the kind of a workload, such as apps.kruise.io. A kind includes its group only if its name alone would
+// be ambiguous, so the result is empty for the built-in kinds and for most others.
 func APIGroup(kind string) string {
 	_, group, _ := strings.Cut(kind, ".")
 	return group
@@ -121,8 +126,9 @@ func DescribeWorkload(w *tidemarkv1.Workload) string {
 	return text
 }
 
-// IsAlive reports whether a component has reported recently. One that has stopped counts too, as it may be restarting. A report
-// that is dated far in the future is not recent, or a source that has died would keep its services until then.
+// IsAlive reports whether a component has reported recently. A component that has just shut down counts too, as it may be restarting. A
+// report that is dated far in the future is not recent. Otherwise a source that has died would remain the owner of its services until that
+// date, and no other source could take them over.
 func IsAlive(c *tidemarkv1.Component) bool {
 	return time.Since(c.GetReportTime().AsTime()).Abs() < MaxSilence
 }

@@ -17,7 +17,7 @@ import (
 const (
 	KindHold = "hold"
 	KindPin  = "pin"
-	KindUndo = "undo" // a pin of an earlier size
+	KindUndo = "undo" // a pin of the size that a service had before Tidemark changed it
 )
 
 var overrideKinds = map[string]tidemarkv1.OverrideKind{
@@ -26,25 +26,29 @@ var overrideKinds = map[string]tidemarkv1.OverrideKind{
 	KindUndo: tidemarkv1.OverrideKind_OVERRIDE_KIND_UNDO,
 }
 
-// Override is what a person has set for a time: a hold, which stops all changes of a service, or a pin, which gives it a chosen size.
+// Override is what a person has set for a time: a hold, which stops all changes of a service, or a pin, which gives it a chosen size. A
+// service is one container of a workload. Its name has the form tenant/name, where the tenant is usually a namespace.
+//
+// A pin is always for one service. A hold may instead be for all services that match a pattern, such as "shop/*".
 type Override struct {
 	ID, Kind string
-	Service  string   // empty for the hold of a pattern
+	Service  string   // empty if a hold is for all services that match Pattern
 	Pattern  string   // the name or pattern of services that the person has given
-	Tenants  []string // to which the hold of a pattern is restricted; none means all
+	Tenants  []string // restricts the services that Pattern matches to these tenants; none means all
 
-	Size            size.Size
-	Limits          size.Limits
-	AtLeast, Forced bool
+	Size    size.Size
+	Limits  size.Limits
+	AtLeast bool // Size is only a minimum
+	Forced  bool // the person has insisted on a Size below what the service was known to need
 
-	Start, End        time.Time // End is as it was first set, and zero if there is none
-	Created, Released Signature // Released is zero until then
+	Start, End        time.Time // End is zero if there is none; a release does not change it
+	Created, Released Signature // Released is zero unless a person has ended the override
 }
 
 // Signature says who has made a decision, when and why.
 type Signature struct {
 	Time                  time.Time
-	Author, Token, Reason string
+	Author, Token, Reason string // Token is the name of the person's API token, and not its secret
 }
 
 // Signer returns the name of a person and of their token, for a sentence. It is empty if neither is known.
@@ -58,7 +62,8 @@ func Signer(author, token string) string {
 	return author + " as " + token
 }
 
-// IsValid reports whether a row that anybody may have written can be applied.
+// IsValid reports whether the override has a known kind, and the fields that this kind needs. Overrides are read from a database table,
+// into which other programs may have written anything.
 func (o *Override) IsValid() bool {
 	if o.Kind == KindHold {
 		return o.Service != "" || o.Pattern != ""
@@ -99,8 +104,8 @@ func (o *Override) HasBegun(now time.Time) bool {
 // IsInForce reports whether the override applies.
 func (o *Override) IsInForce(now time.Time) bool { return o.HasBegun(now) && !o.HasEnded(now) }
 
-// Covers reports whether the override is for a service. If the service is a sidecar, main is the service of its main container, and a hold
-// of that one covers the sidecar too.
+// Covers reports whether the override applies to a service. If the service is a sidecar, main is the service of its pod's main container. A
+// hold of the main container covers the sidecar too.
 func (o *Override) Covers(service, main string) bool {
 	if o.Service != "" {
 		holdsItsPod := o.Kind == KindHold && o.Service == main
@@ -117,13 +122,15 @@ func (o *Override) Describe() string {
 	return recommender.DescribeDecision(Signer(o.Created.Author, o.Created.Token), o.Created.Reason, o.End)
 }
 
-// Pin returns the override as the recommender takes it.
+// Pin returns the override as the recommender takes it. An undo without an end is meant to be permanent, so it is marked with Restores: an
+// amount that it adds then counts as raised by hand, even after a release.
 func (o *Override) Pin() recommender.Pin {
 	pin := recommender.Pin{
 		Size: o.Size, Limits: o.Limits, AtLeast: o.AtLeast, Start: o.Start, End: o.Until(),
 		Author: Signer(o.Created.Author, o.Created.Token), Reason: o.Created.Reason, Restores: o.Kind == KindUndo && o.End.IsZero(),
 	}
-	if o.Kind == KindUndo { // An undo may begin later, and must not take back what a person adds until then.
+	// An undo may start later than it is created. If somebody raises the size in between, the undo must not take that raise back.
+	if o.Kind == KindUndo {
 		pin.KeepsRaisesFrom = o.Created.Time
 	}
 	if o.Forced {

@@ -13,9 +13,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A DaemonSet that runs in several node pools is split: beside its service "shop/logs" it has one such as "shop/logs@batch" for each pool.
-// The first is called the whole. The whole still gets the usage and the signals of all pods, so its size is safe for any of them, and it
-// has the history that a new pool lacks. Sums count only the pools, so that no pod counts twice.
+// A service is one container of a workload, and gets one size for all its pods. The pods of a DaemonSet may need different sizes in
+// different node pools, so such a DaemonSet is split: beside its service "shop/logs" it has one such as "shop/logs@batch" for each pool.
+//
+// The service "shop/logs" is then called the whole. The whole still gets the usage and the signals (events such as OOM kills) of all pods,
+// so its size is safe for any of them, and it has the history that a new pool lacks. Sums count only the pools, so that no pod counts
+// twice.
 
 // PoolService returns the service of a DaemonSet's main container in a pool. Those of its sidecars add ":container".
 func PoolService(whole, pool string) string { return whole + "@" + pool }
@@ -38,15 +41,17 @@ func WithoutPool(service string) string {
 	return workload
 }
 
-// IsPool reports whether the service with some labels has the pods of a DaemonSet in one pool.
+// IsPool reports whether a service's labels say that it stands for the pods of a DaemonSet in one pool.
 func IsPool(labels map[string]string) bool { return labels[labelname.NodePool] != "" }
 
-// IsSplit reports whether the service with some labels is a whole whose pools have services.
+// IsSplit reports whether a service's labels say that it is the whole of a split DaemonSet.
 func IsSplit(labels map[string]string) bool { return labels[labelname.NodePools] != "" }
 
-// explainByPools gives a cause to those changes of a whole that have neither a cause nor an origin. The size of a whole is that of its
-// largest pool, so it changes when an agent resizes that pool. No recommendation of the whole explains such a change, and without a cause
-// each raise would be taken for a person's.
+// explainByPools keeps the changes in the size of a whole from being taken for a person's.
+//
+// The size of a whole is that of its largest pool, so it changes whenever Tidemark resizes that pool. A change normally gets its cause from
+// the recommendation that asked for it, but no recommendation of the whole has asked for this one. So the change gets the cause
+// SizedElsewhere, unless it has a cause already, or its Origin says that it came from the owner or the pod template.
 func (h *History) explainByPools() {
 	if !IsSplit(h.Labels) {
 		return
@@ -55,8 +60,9 @@ func (h *History) explainByPools() {
 	for i := 1; i < len(h.Changes); i++ {
 		change, before := &h.Changes[i], &h.Changes[i-1]
 		for r, cause := range []*string{size.CPU: &change.CPUCause, size.Memory: &change.MemoryCause} {
-			has, had := follow.AmountOf(size.Resource(r), change.Size, change.Limits), follow.AmountOf(size.Resource(r), before.Size, before.Limits)
-			if change.Origin == "" && has != had {
+			from := follow.AmountOf(size.Resource(r), before.Size, before.Limits)
+			to := follow.AmountOf(size.Resource(r), change.Size, change.Limits)
+			if change.Origin == "" && to != from {
 				*cause = cmp.Or(*cause, reason.SizedElsewhere)
 			}
 		}
@@ -70,6 +76,7 @@ func (h *History) Inherit(whole *History) {
 	whole.explainByPools()
 	own := h.Changes
 	first := own[0]
+	// The pool did not exist before its first size, nor while it had no replicas.
 	wasAbsent := func(t time.Time) bool {
 		next, _ := slices.BinarySearchFunc(own, t, func(c recommender.Change, t time.Time) int { return c.Time.Compare(t) })
 		return next == 0 || own[next-1].Size.Replicas == 0
@@ -88,15 +95,18 @@ func (h *History) Inherit(whole *History) {
 	h.Releases = inheritEarlier(h.Releases, whole.Releases, func(r recommender.RunningReleases) time.Time { return r.Time })
 	h.Settings = inheritEarlier(h.Settings, whole.Settings, func(s recommender.Setting) time.Time { return s.Time })
 
+	// Rebuild the sizes: first those of the whole from before the pool existed, then the pool's own.
 	h.Changes = nil
 	for _, change := range whole.Changes {
 		if change.Time.Before(first.Time) {
-			// The pool's own usage may reach back further than its sizes. With the replicas of the whole, most of it would seem to be missing.
+			// The pool's own usage may reach back further than its sizes. If the whole had 50 replicas and the pool has 5, the usage of 45
+			// replicas would seem to be missing for that time. So the inherited sizes get at most the pool's replicas.
 			change.Size.Replicas = min(change.Size.Replicas, max(first.Size.Replicas, 1))
 			h.appendChange(change)
 		}
 	}
 	if len(h.Changes) > 0 {
+		// Original is the size that the owner had set before the first of the Changes, which now begin with those of the whole.
 		h.Original = cmp.Or(h.Original, whole.Original)
 	}
 	h.appendChange(first)

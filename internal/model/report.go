@@ -16,6 +16,10 @@ import (
 // This file interprets a recommendation, and the report in which an agent says what it has done about it. The target of a recommendation is
 // the size that agents are asked to apply now. A constraint is what has kept an agent from applying all of it, such as a quota or a full
 // node.
+//
+// A service is one container of a workload, and an agent is the component that resizes its pods. Each new version of a recommendation has a
+// higher revision, which is its time in Unix microseconds, and a report names the revision that it is about. Temporary CPU is added for a
+// surge of load, and taken back afterwards. A group is a further set of replicas beside the service's own.
 
 // ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size, or a group fewer replicas.
 func ScalesDown(r *tidemarkv1.Recommendation) bool {
@@ -30,11 +34,11 @@ func HasReason(r *tidemarkv1.Recommendation, code string) bool {
 	return slices.ContainsFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return why.GetCode() == code })
 }
 
-// IsRescue reports whether a target has an urgent raise that is meant to last, such as more memory after an OOM kill. A rescue goes ahead
-// of all other changes, and continues while the server is unreachable.
+// IsRescue reports whether a target has an urgent raise that is meant to last, such as more memory after an OOM kill. Such a raise is
+// called a rescue. It goes ahead of all other changes, and continues while the server is unreachable.
 //
-// It does not matter what has triggered the evaluation: any evaluation may find an OOM kill, and one that a signal has triggered may add
-// memory for an ordinary reason.
+// It does not matter why the server has evaluated the service. A periodic evaluation may find an OOM kill, and an evaluation that an event
+// has triggered may add memory for an ordinary reason.
 func IsRescue(r *tidemarkv1.Recommendation) bool {
 	return slices.ContainsFunc(size.Resources[:], func(resource size.Resource) bool { return IsUrgent(r, resource) && !IsTemporary(r, resource) })
 }
@@ -50,7 +54,8 @@ func HasChange(r *tidemarkv1.Recommendation) bool {
 	return Differs(r.GetCurrent(), r.GetTarget()) || CPULimitChange(r) != 0
 }
 
-// CPULimitChange returns by how many millicores a temporary adjustment moves the CPU limit. It may do so without the request.
+// CPULimitChange returns by how many millicores a temporary change moves the CPU limit, or 0 for any other change. Only a temporary change
+// can move the limit while the request stays.
 func CPULimitChange(r *tidemarkv1.Recommendation) int32 {
 	if !Adjustment(r, size.CPU).GetTemporary() {
 		return 0
@@ -68,7 +73,8 @@ func IsUrgent(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 }
 
 // IsTemporary reports whether a resource has an amount that another change will soon replace, such as CPU for a surge of load. If the
-// target does not change the resource, only the reason FollowsLoad shows that.
+// target does not change the resource, there is no adjustment to ask. The reason FollowsLoad then tells whether the CPU request is one that
+// is resized all day to follow the load.
 func IsTemporary(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 	if a := Adjustment(r, resource); a != nil {
 		return a.GetTemporary()
@@ -87,8 +93,13 @@ func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv
 }
 
 // BrakedSizes returns the current size and the target as the brake counts them. The brake limits how many services are scaled down within
-// an hour. It ignores temporary CPU, a routine change of memory, and a change for a pin or a minimum, so a resource with such a change is 0
-// in both sizes. The replicas include those of groups, and what one group gains does not make up for what another loses.
+// an hour.
+//
+// The brake ignores three kinds of change, and a resource with such a change is 0 in both sizes: a CPU request that follows the load, a
+// routine change in which the memory request only follows the usage, and a change for a minimum or for a size that a person has pinned. CPU
+// for a surge is subtracted from both sizes, so that the rest of the CPU still counts.
+//
+// The replicas include those of groups, and what one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	isSurge := r.GetLastingCpu() != nil && !HasReason(r, reason.FollowsLoad)
 	followsLoad := IsTemporary(r, size.CPU) && !isSurge
@@ -100,6 +111,7 @@ func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
 	isExempt[size.CPU] = isExempt[size.CPU] || followsLoad
 	r = Lasting(r)
 	current, target = SizeWithGroups(r), SizeFromAPI(r.GetTarget())
+	// Add the replicas that the groups have now, less those that they lose.
 	target.Replicas += current.Replicas - int64(r.GetCurrent().GetReplicas()) - lostGroupReplicas(r)
 	for _, resource := range size.Resources {
 		if isExempt[resource] {
@@ -139,12 +151,13 @@ func IsOnFullNode(report *tidemarkv1.ScalingReport) bool {
 	return strings.HasPrefix(report.GetConstraint(), "node ")
 }
 
-// IsObjection reports whether an agent has refused a change or failed to make it, and not just left it to the NextRelease.
+// IsObjection reports whether an agent has refused a change or failed to make it. It is false if the agent only leaves the change to new
+// pods.
 func IsObjection(report *tidemarkv1.ScalingReport) bool {
 	return IsRejection(report.GetOutcome()) && report.GetConstraint() != NextRelease
 }
 
-// AwaitsRelease reports whether an agent has left the target of a recommendation to the NextRelease.
+// AwaitsRelease reports whether an agent has left the scale-down in a recommendation to new pods, such as those of the next release.
 func AwaitsRelease(r *tidemarkv1.Recommendation) bool {
 	report := r.GetScalingReport()
 	return r.GetNeedsRestart() && ScalesDown(r) && report.GetRevision() == r.GetRevision() && report.GetConstraint() == NextRelease
@@ -158,9 +171,9 @@ func Constraint(r *tidemarkv1.Recommendation) string {
 	return r.GetScalingReport().GetConstraint()
 }
 
-// followUpLifetime is for how long a follow-up report also counts for later revisions of the recommendation. In such a report, an agent
-// says whether all replicas run at the size that the service already has. It has to expire, because the agent may be gone, and would then
-// never replace it.
+// followUpLifetime is for how long a follow-up report also counts for later revisions of the recommendation. Such a report is not about a
+// change: the agent says in it whether all replicas run at the size that the service already has. The report has to expire, because the
+// agent may be gone, and would then never send a newer one.
 const followUpLifetime = time.Hour
 
 // LacksReplicas reports whether an agent says that a replica is missing, or cannot get the size that the service has.
@@ -175,8 +188,8 @@ func LacksReplicas(r *tidemarkv1.Recommendation) bool {
 // overruledMessage begins the message of a report that the server has overruled.
 const overruledMessage = "the agent has applied the size, but a replica has been OOM-killed with the memory that it still has"
 
-// Overrule returns a copy of an agent's report in which the outcome is deferred instead of applied. The server uses it while a replica is
-// still OOM-killed with its old memory. AsReported undoes it.
+// Overrule returns a copy of an agent's report in which the outcome is deferred instead of applied. The server uses it if the agent says
+// that it has raised the memory, but a replica is still OOM-killed with the old amount. AsReported undoes it.
 func Overrule(applied *tidemarkv1.ScalingReport) *tidemarkv1.ScalingReport {
 	report := proto.CloneOf(applied)
 	report.Outcome, report.Overruled, report.Message = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, true, overruledMessage

@@ -8,10 +8,11 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file says who has reported a size or a conflict. A component is a source or an agent, and a conflict arises when two workloads map
-// to the same service.
+// This file says who has reported a size or a conflict. A component is a source, which reports workloads and their usage to the server, or
+// an agent, which resizes them. Each container of a workload is reported under a name, its service. A conflict arises when two workloads
+// map to the same service.
 //
-// Some stored conflicts have their reporter only in their text, and a component need not state its kind. So each function reads the field
+// Some stored conflicts name their reporter only in their text, and a component need not state its kind. So each function reads the field
 // first, and parses the text or the name only if the field is empty. No other file may depend on the wording of those texts.
 
 const (
@@ -31,7 +32,8 @@ func IsSource(c *tidemarkv1.Component) bool {
 	return c.GetKind() == tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE
 }
 
-// PublicName returns the name of a component without its namespaces. Its report is nil if it has not sent one.
+// PublicName returns the name of a component without the " in NAMESPACES" that NameInNamespaces appends. report is the component's latest
+// status report, or nil if it has not sent one.
 func PublicName(name string, report *tidemarkv1.Component) string {
 	if report.GetKind() == tidemarkv1.ComponentKind_COMPONENT_KIND_UNSPECIFIED {
 		name, _, _ = strings.Cut(name, namespacesSeparator)
@@ -44,8 +46,8 @@ func NameInNamespaces(publicName, namespaces string) string {
 	return publicName + namespacesSeparator + namespaces
 }
 
-// HasPublicName reports whether a name belongs to a component with the given public name, in whatever namespaces. A stored size has
-// only the name of its source, whose reports may have expired long ago.
+// HasPublicName reports whether a name belongs to a component with the given public name, in whatever namespaces. It has to work from the
+// name alone: a stored size records only the name of its source, and the status reports of that source may have expired long ago.
 func HasPublicName(name, publicName string) bool {
 	return name == publicName || strings.HasPrefix(name, NameInNamespaces(publicName, ""))
 }
@@ -67,7 +69,8 @@ func (s *Service) Reporter() string {
 }
 
 // DescribeConflict returns the text of a conflict between the source that owns a service and a rival source that reports it too. reporter
-// is who has found the conflict: the server or the rival.
+// is who has found the conflict: the server or the rival. owned is the workload that the owner reports, and claimed the one that the rival
+// reports.
 func DescribeConflict(reporter string, owned *tidemarkv1.Workload, owner string, claimed *tidemarkv1.Workload, rival string) string {
 	if reporter == ServerReporter {
 		return fmt.Sprintf("%s%s (%s) and %s (%s)", serverConflictPrefix, DescribeWorkload(owned), owner, DescribeWorkload(claimed), rival)

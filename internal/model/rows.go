@@ -13,20 +13,24 @@ import (
 
 // This file has the types that the server reads from its tables and writes to them. An arrival is the time at which a row was stored, which
 // may be later than the time that the row is about.
+//
+// A service is one container of a workload, and its size is its requests and replicas. A source reports sizes and usage, and an agent
+// applies recommendations. A signal is an event such as an OOM kill. Temporary CPU is added for a surge of load, and taken back afterwards.
 
 // History is what is known of a service.
 type History struct {
 	recommender.History
 	Labels        map[string]string    // of its newest size
-	SizeArrival   time.Time            // of its newest size, or of later usage that is discarded
-	SignalArrival time.Time            // of its newest signal of any kind but a shortage of CPU; zero without any
-	SurgeArrival  time.Time            // of its newest shortage of CPU, if that was within a day
+	SizeArrival   time.Time            // when its newest size was stored, or the time of later usage that is discarded
+	SignalArrival time.Time            // when its newest signal other than a shortage of CPU was stored; zero without any
+	SurgeArrival  time.Time            // when its newest shortage of CPU was stored, if that was within a day
 	Workload      *tidemarkv1.Workload // nil if no source has reported it
 	Conflict      string               // names the workloads if several map to this service
-	// CausesUnknown says that the causes of changes cannot be stored or read. The service then gets no temporary CPU, because that would
-	// later be mistaken for a raise by a person.
+	// CausesUnknown says that the tables cannot record why each size was changed. The service then gets no temporary CPU, because that
+	// would later be mistaken for a raise by a person.
 	CausesUnknown bool
-	// InPlaceRefused is when the service's agent could not change its memory in place, if that still counts. It is not from the tables.
+	// InPlaceRefused is when the service's agent could not change its memory in place. It is zero unless that was recently. The server sets
+	// it after reading the tables.
 	InPlaceRefused time.Time
 }
 
@@ -38,12 +42,15 @@ func (h *History) LastArrival() time.Time {
 	return h.SignalArrival
 }
 
-// AddFacts completes the input of the recommender with what the labels and the workload say.
+// AddFacts fills in the fields of the history that follow from the service's labels and workload, such as how its pods can be resized. The
+// recommender needs them, and the tables do not store them.
 func AddFacts(h *History) {
 	h.Pods = PodsOf(h.Workload)
-	h.Pods.SlowCPUResize = h.Pods.SlowCPUResize || h.CausesUnknown
+	h.Pods.SlowCPUResize = h.Pods.SlowCPUResize || h.CausesUnknown // This rules out temporary CPU.
 	labelname.AddFacts(&h.History, h.Labels)
 	h.Pods.BoundToNodes = KindName(h.Workload.GetKind()) == "DaemonSet"
+	// A DaemonSet is split if its pods are already sized separately for each node pool. Its own size then changes with that of its largest
+	// pool, and explainByPools marks such changes, so that they are not taken for a person's.
 	h.Pods.OnePerNode = h.Pods.BoundToNodes && !IsSplit(h.Labels)
 	h.explainByPools()
 }
@@ -60,10 +67,11 @@ func PodsOf(w *tidemarkv1.Workload) recommender.Pods {
 	return pods
 }
 
-// Exists reports whether the service has replicas or is asleep.
+// Exists reports whether the service has replicas, or is scaled to zero without being deleted.
 func (h *History) Exists() bool { return h.Current.Replicas > 0 || h.Asleep }
 
-// AddChange adds the next size. If it only says more about the last one, it completes that instead.
+// AddChange appends the next size to the history. If that repeats the last size, it only adds what was unknown about the last one: the
+// limits, or who has set the size (Origin).
 func (h *History) AddChange(next recommender.Change) {
 	changesLimits := h.Limits.Known && next.Limits != h.Limits
 	isOtherSize := next.Size != h.Current || changesLimits
@@ -76,7 +84,8 @@ func (h *History) AddChange(next recommender.Change) {
 	h.Current, h.Limits = next.Size, next.Limits
 }
 
-// AddReleases adds the value that the label labelname.Releases has from a time on. One that is missing or invalid says nothing.
+// AddReleases records which releases (versions of the pod template) have replicas from a time on. label is the value of the service's label
+// labelname.Releases, which lists them. A label that is missing, invalid or unchanged adds nothing.
 func (h *History) AddReleases(since time.Time, label string) {
 	releases, known := labelname.ParseReleases(label), len(h.Releases)
 	if len(releases) > 0 && (known == 0 || !slices.Equal(releases, h.Releases[known-1].Releases)) {
@@ -100,17 +109,19 @@ type Advice struct {
 // Health says whether usage is up to date.
 type Health struct {
 	UsageTime time.Time // the newest row of usage; zero without any
-	ViewError string    // why it was not refreshed the last time
+	ViewError string    // why the last refresh of the database's view of usage has failed
 }
 
-// Change is a recommendation to store.
+// Change is a new version (revision) of a recommendation to store, or its deletion.
 type Change struct {
 	Recommendation *tidemarkv1.Recommendation
 	Encoded        []byte // the same, encoded
 	Deleted        bool
-	OnlyReport     bool // the revision is stored already, and only its scaling report is new
-	// EndsTargets says, by resource, that the previous revision may have asked for a change that was not made, or had temporary CPU. A
-	// target is then stored even if this revision asks for no change, to mark the end of the earlier one. See TargetOf.
+	OnlyReport     bool // the revision is stored already, and only the agent's report on it is new
+	// EndsTargets says, by size.Resource, that the previous revision may have asked for a change that was not made, or had temporary CPU.
+	//
+	// What a revision asks for is stored as a target, so that a later change of size can be traced to it. Normally a revision that asks for
+	// no change stores none. With EndsTargets it does, to record that the earlier target no longer applies.
 	EndsTargets [3]bool
 }
 
@@ -126,5 +137,5 @@ type Record struct {
 type Past struct {
 	Time        time.Time
 	Current     size.Size
-	Recommended size.Size // without replicas the service is gone
+	Recommended size.Size // has no replicas if the service is gone
 }

@@ -12,32 +12,36 @@ import (
 )
 
 // Service is one stored size of a service, with its labels and its workload. A service is one container of a workload, with all its
-// replicas.
+// replicas. Each value is a row in the database, written for a source: the component that reports the workload. The API calls such a row an
+// allocation.
 type Service struct {
 	Name   string
 	Size   size.Size // without replicas the service is gone, unless it is Asleep
 	Labels map[string]string
-	// Time is when the service got the size. In a write, zero means now. Storage's method Services sets it to when the size became known.
+	// Time is when the service got the size. In a write, zero means now. In a row that storage's method Services returns, it is instead
+	// when the size became known.
 	Time time.Time
-	// DatedAhead is set by storage's methods Services and NewestSizes if the size was stored while ClickHouse's clock was ahead. Until the
-	// size is stored again, each evaluation takes it for brand new, so the cool-down after it never ends.
+	// DatedAhead says that the size was stored while ClickHouse's clock was ahead, so that its time is in the future. Until the size is
+	// stored again, it always seems brand new, and the wait that follows each change never ends. Storage's methods Services and NewestSizes
+	// set it.
 	DatedAhead bool
 
 	Limits   size.Limits
 	Workload *tidemarkv1.Workload // nil if no source has reported it
-	Origin   recommender.Origin
-	Source   string // the component that reports the service's sizes
-	Conflict string // names the workloads if several map to this service
-	Asleep   bool   // it has no replicas but still exists
+	Origin   recommender.Origin   // whether the owner has set the size, or new pods fell back to their template; empty otherwise
+	Source   string               // the component that reports the service's sizes
+	Conflict string               // names the workloads if several map to this service
+	Asleep   bool                 // it has no replicas but still exists
 
-	// ConflictReporter is who has found the Conflict, if that is between two sources. Older writers leave it out, so read Reporter.
+	// ConflictReporter is who has found the Conflict, if that is between two sources. Some stored rows have it only in the text of the
+	// Conflict, so read it with the method Reporter.
 	ConflictReporter string
 }
 
 // Exists reports whether the service has replicas or is asleep.
 func (s *Service) Exists() bool { return s.Size.Replicas > 0 || s.Asleep }
 
-// HasDetails reports whether the service has anything that service_allocations has no column for.
+// HasDetails reports whether the service has anything that the table service_allocations has no column for.
 func (s *Service) HasDetails() bool {
 	return s.Limits.Known || s.Workload != nil || s.Origin != "" || s.Source != "" || s.Conflict != "" || s.Asleep
 }
@@ -63,7 +67,8 @@ var origins = map[tidemarkv1.SizeOrigin]recommender.Origin{
 	tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE: recommender.OriginTemplate,
 }
 
-// ServiceFromAPI returns the row for an allocation. Texts are cut as a read cuts them, so that it can be compared with a stored row.
+// ServiceFromAPI returns the row for an allocation. It cuts long labels and texts just as storage does when it reads a row, so that the
+// result can be compared with a stored row.
 func ServiceFromAPI(a *tidemarkv1.Allocation) Service {
 	return Service{
 		Name: a.GetService(), Size: SizeFromAPI(a.GetSize()), Limits: LimitsFromAPI(a.GetLimits()),
@@ -95,7 +100,7 @@ func OriginToAPI(origin recommender.Origin) tidemarkv1.SizeOrigin {
 // MinMemoryBytes is the smallest memory request or limit. Lower values are probably not in bytes.
 const MinMemoryBytes = 1 << 20
 
-// AllocatedSize returns the size in a row of service_allocations. Requests that are out of range are unknown.
+// AllocatedSize returns the size in a row of service_allocations. Requests that are out of range become 0, which means unknown.
 func AllocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
 	s := ValidSize(cpuMillis, memoryBytes, replicas)
 	if s.MemoryBytes < MinMemoryBytes {
@@ -104,7 +109,8 @@ func AllocatedSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.S
 	return s
 }
 
-// ValidSize returns a size that was written by anybody. Amounts that are out of range are unknown.
+// ValidSize returns the size for numbers from a table, which nothing has checked. Requests that are too large become 0, which means
+// unknown, and the replicas are capped.
 func ValidSize(cpuMillis uint32, memoryBytes uint64, replicas uint32) size.Size {
 	s := size.Size{CPUMillis: int64(cpuMillis), Replicas: min(int64(replicas), size.MaxReplicas)}
 	if s.CPUMillis > size.MaxCPUMillis {

@@ -9,21 +9,25 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Setting is how much memory the engine of a service is configured to use, such as the heap of a JVM. In a write, LastSeen is when the
-// source last sent the setting, and storage replaces it with a time of its own.
+// Setting is how much memory the program in a container is configured to use, such as the heap of a JVM. A source, the component that
+// watches the container, reads the setting and sends it to the server. In a write, LastSeen is when the source last sent the setting, and
+// storage replaces it with a time of its own.
 type Setting struct {
 	Service string
 	recommender.Setting
 }
 
-// Update replaces the setting that a source has last sent with the next one, and reports whether the source has to send that to the server.
-// It has to if the setting differs, if the container uses more memory beside the setting, or if the last one was sent hours ago.
+// Update decides whether a source has to send its newest reading, next, to the server. s is the setting that it has last sent, and becomes
+// the one to send if the result is true. That is so if the setting differs, if the container uses more memory outside the setting than
+// before, or if s was sent hours ago and would otherwise expire on the server.
 //
-// next.BesideBytes is the memory beside the setting that was measured since the last call. That changes all the time, so a row keeps its
-// peak, and lower usage begins a new row only once a day.
+// next.BesideBytes is the memory outside the setting that was measured since the last call, such as private memory beside shared buffers.
+// It changes all the time, and each new Time adds a row to the database. So s keeps its Time and the peak of BesideBytes, and a lower
+// amount starts a new row only once a day.
 func (s *Setting) Update(next Setting, now time.Time) (isDue bool) {
-	const noise = 0.02
+	const noise = 0.02 // BesideBytes counts as unchanged within this share
 	beside := next.BesideBytes
+	// Copy the fields that always differ, so that next != *s compares only the setting itself.
 	next.Time, next.LastSeen, next.BesideBytes = s.Time, s.LastSeen, s.BesideBytes
 	peakIsOld := now.Sub(s.Time) >= 24*time.Hour && recommender.WithHeadroom(beside, noise) < s.BesideBytes
 	switch {

@@ -9,9 +9,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A target is a size that Tidemark has asked for, together with its cause. A source later reports that the size of the service has changed,
-// but does not know why. This file matches each such change with the stored target that it has followed, and gives it that target's cause.
-// The package follow has the rules for matching.
+// A target is a size that Tidemark has asked for, together with its cause, such as an OOM kill. The source that watches the workload later
+// reports that the size of the service (one of the workload's containers) has changed, but does not know why. This file matches each such
+// change with the stored target that it has followed, and gives it that target's cause. The package follow has the rules for matching.
+//
+// Temporary CPU is added for a surge of load and taken back afterwards, and lasting CPU is the rest. Arrays of three are indexed by
+// size.Resource.
 
 // Targets is what was asked of a service, by resource.
 type Targets struct {
@@ -19,11 +22,12 @@ type Targets struct {
 	// CompleteAfter is the time after which no target is missing, or zero if any may be.
 	CompleteAfter time.Time
 
-	lateArrivals map[int64]time.Time // by the time of a change, in Unix milliseconds
+	lateArrivals map[int64]time.Time // when changes were stored, by their own time in Unix milliseconds
 }
 
 // AddArrival records when a change was stored, if that was much later than the change is dated. The clock of its source may be wrong, and
-// the time of arrival then tells which targets the change can have followed.
+// the time of arrival then tells which targets the change can have followed. A difference of up to follow.EarlyStep, ten minutes, is
+// tolerated between clocks anyway.
 func (t *Targets) AddArrival(changed, arrived time.Time) {
 	if _, isKnown := t.lateArrivals[changed.UnixMilli()]; isKnown || arrived.Sub(changed) <= follow.EarlyStep {
 		return
@@ -44,8 +48,9 @@ func AdjustmentsToAPI(d *recommender.Decision) (converted []*tidemarkv1.Adjustme
 	return converted
 }
 
-// TargetOf returns what a new revision of a recommendation asks of a resource, and whether that has to be stored as a target. The target
-// has no cause if it only marks the end of the previous target, or only keeps temporary CPU.
+// TargetOf returns what a new revision of a recommendation asks of a resource, and whether that has to be stored as a target. A revision
+// that changes the resource is always stored. One that does not is stored, without a cause, if it has to mark the end of the previous
+// target, or if it keeps temporary CPU.
 func TargetOf(c Change, resource size.Resource) (follow.Target, bool) {
 	if c.Deleted || c.OnlyReport {
 		return follow.Target{}, false
@@ -68,7 +73,8 @@ func amountOf(resource size.Resource, requests *tidemarkv1.Size, limits *tidemar
 	return follow.AmountOf(resource, SizeFromAPI(requests), LimitsFromAPI(limits))
 }
 
-// Add appends a stored target, unless it only keeps temporary CPU. The target that gave the CPU is then still in force.
+// Add appends a stored target. It skips a target that only keeps temporary CPU, which has a lasting amount but no cause. The earlier target
+// that added the CPU is then still in force.
 func (t *Targets) Add(resource size.Resource, target follow.Target) {
 	if target.Cause != "" || target.Lasting == (follow.Amount{}) {
 		t.ByResource[resource].ForAgents = append(t.ByResource[resource].ForAgents, target)
@@ -80,15 +86,16 @@ func CPUOf(s size.Size, limits size.Limits) recommender.CPU {
 	return recommender.CPU{RequestMillis: s.CPUMillis, LimitMillis: limits.CPUMillis}
 }
 
-// Causes finds the causes of a service's changes. It holds all state that later changes depend on, so a copy can be kept and continue
-// without the earlier changes. The zero value is ready for use.
+// Causes finds the causes of a service's changes. It holds all state that later changes depend on, so a caller can keep a copy, and later
+// continue from it without the earlier changes. The zero value is ready for use.
 type Causes struct {
 	matchers [3]follow.Matcher
 	had      [3]follow.Amount // the last amounts that were not zero; a service that is deleted and made again changes from those
 }
 
-// Add sets the causes in a list of changes. The list must begin with the last change of the previous call. targets must reach back to
-// follow.Lifetime before the second change.
+// Add sets the causes in a list of changes, oldest first. The first change only supplies the size to start from, so it must be the last
+// change of the previous call. targets must reach back to follow.Lifetime before the second change, because a person may apply a target
+// that late.
 func (s *Causes) Add(changes []recommender.Change, targets *Targets) {
 	for i := range changes {
 		c := &changes[i]
@@ -108,13 +115,14 @@ func (s *Causes) Add(changes []recommender.Change, targets *Targets) {
 	}
 }
 
-// match returns the target that changes[1] has followed. It looks at the later changes to see whether that one was soon undone.
+// match returns the target that changes[1] has followed, where changes[0] is the size before it. It looks at the later changes to see
+// whether the service returned to its earlier amount within minutes.
 func (s *Causes) match(r size.Resource, changes []recommender.Change, targets *Targets) follow.Match {
 	before, c, matcher := &changes[0], &changes[1], &s.matchers[r]
 	matcher.Resource = r
 	step := follow.Step{Time: c.Time, From: s.had[r], To: follow.AmountOf(r, c.Size, c.Limits), ByOwner: c.Origin == recommender.OriginOwner}
 	step.Arrived = targets.lateArrivals[c.Time.UnixMilli()]
-	const maxLookAhead = 20 // changes, so that a flood of them costs no more than in proportion
+	const maxLookAhead = 20 // Without a bound, a flood of changes would take quadratic time.
 	for _, next := range changes[2:min(len(changes), 2+maxLookAhead)] {
 		if next.Time.Sub(c.Time) > follow.EarlyStep {
 			break
@@ -126,7 +134,7 @@ func (s *Causes) match(r size.Resource, changes []recommender.Change, targets *T
 	}
 	addsOrRemovesLimit := (step.From.Limit == 0) != (step.To.Limit == 0)
 	limitsAreKnown := before.Limits.Known && c.Limits.Known
-	if limitsAreKnown && addsOrRemovesLimit { // No target does that.
+	if limitsAreKnown && addsOrRemovesLimit { // Tidemark never asks to add or remove a limit.
 		matcher.Skip()
 		return follow.Match{}
 	}

@@ -7,7 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// The longest texts that are read, in characters. The API carries 1,000 services in an answer of 4 MiB.
+// The longest names and descriptions of problems that are read from the database, in characters. They are limited because an answer of the
+// API has to carry 1,000 services in 4 MiB.
 const (
 	MaxNameLength    = 253
 	MaxProblemLength = 1024
@@ -21,7 +22,8 @@ func ValidName(name string) bool {
 	return utf8.ValidString(name) && name != "" && utf8.RuneCountInString(name) <= MaxNameLength && !HasControl(name)
 }
 
-// HasControl reports whether a text has a control character. Every sample is checked, so printable ASCII is not decoded.
+// HasControl reports whether a text has a control character. It runs for every sample of usage, so it skips printable ASCII without
+// decoding it.
 func HasControl(text string) bool {
 	for i := range len(text) {
 		if text[i] < ' ' || text[i] > '~' {

@@ -9,7 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Sample is one measurement of one replica.
+// Sample is one measurement of one replica of a service, which is one container of a workload.
 type Sample struct {
 	Service string
 	Replica string

@@ -11,7 +11,8 @@ import (
 )
 
 // This file prints the breakdown of a report, which divides all requests into three parts: what is used, what the recommended sizes would
-// free, and what stays idle. The package savings computes it.
+// free, and what stays idle. The package savings computes it. A service is one container of a workload, and a group is the services of one
+// namespace, or those with one value of a label.
 
 // Lead returns the sentence that a report begins with. It is about the nodes if those are known, and otherwise about the requests.
 func Lead(b *tidemarkv1.Breakdown, pools *tidemarkv1.ListPoolsResponse) string {
@@ -45,7 +46,8 @@ func (g Grid) String() string {
 type Breakdown struct {
 	*tidemarkv1.Breakdown
 	GroupBy string // the label of the groups; empty for namespaces
-	// PolicyNote says where the settings of the next steps go, for a reader who may have no policy yet.
+	// PolicyNote is an optional paragraph after the table of causes. That table suggests settings for the policy, and the note tells a
+	// reader who has no policy file yet where to write them.
 	PolicyNote string
 }
 
@@ -84,7 +86,8 @@ func (b Breakdown) DescribeWorth() string {
 	return "Worth is the price of requests in " + b.GetCurrency() + " a month. The bill falls by whole nodes, so by more or less than is freed."
 }
 
-// NotFreed returns a row for each of the causes, without its example and its next step.
+// NotFreed returns a row for each cause that keeps requests idle, such as a page cache. Format adds the service that each cause affects
+// most, and the next step that it suggests.
 func (b Breakdown) NotFreed() Grid {
 	grid := Grid{Headings: append(b.amountHeadings("Not freed for"), "Services")}
 	for _, c := range b.GetCauses() {
@@ -93,7 +96,7 @@ func (b Breakdown) NotFreed() Grid {
 	return grid
 }
 
-// ByGroup returns a row for each group. Its parts are in money if there are prices.
+// ByGroup returns a row for each group. The amounts are money if there are prices, and otherwise cores and GiB.
 func (b Breakdown) ByGroup() Grid {
 	cell := func(a *tidemarkv1.PricedResources) string {
 		if b.GetCurrency() != "" {
@@ -120,7 +123,8 @@ func GroupName(name string) string { return cmp.Or(name, "(none)") }
 // HasGroups reports whether the table of groups says more than the totals, or was asked for.
 func (b Breakdown) HasGroups() bool { return len(b.GetGroups()) > 1 || b.GroupBy != "" }
 
-// Format returns all tables for a terminal. The command explains a service whose name is added to it.
+// Format returns all tables for a terminal that is columns wide. explainCommand completes the hint "To see why a service has its size,
+// ...", and is followed there by the name of a service.
 func (b Breakdown) Format(columns int, explainCommand string) string {
 	var text strings.Builder
 	text.WriteString(b.Totals().String())
@@ -133,6 +137,7 @@ func (b Breakdown) Format(columns int, explainCommand string) string {
 		for i, c := range causes {
 			grid.Rows[i] = append(grid.Rows[i], c.GetLargestService())
 		}
+		// The next step of each cause is too long for a cell, so it goes below the row. lines[0] has the headings.
 		lines := strings.SplitAfter(grid.String(), "\n")
 		text.WriteString("\n" + lines[0])
 		for i, c := range causes {

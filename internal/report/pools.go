@@ -9,17 +9,20 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file prints the estimate of what node pools would cost with the recommended sizes. The package nodepool computes it, and describes
-// the columns in its type Pool. A pin here is something that keeps a node from being removed, such as a pod with a local volume.
+// This file prints the estimate of what node pools would cost with the recommended sizes, which the package nodepool computes. A pin here
+// is something that keeps a node from being removed, such as a pod with a local volume.
 
-// PoolRow has the cells of a pool.
+// PoolRow has the cells of a pool. Cost is the monthly cost of its nodes today. Packed is what they would cost if today's pods were packed
+// into as few nodes as possible. SameTypes is the cost with the recommended sizes on the present types of node, and AnyType with a free
+// choice of types. Pinned counts the nodes that cannot be removed.
 type PoolRow struct {
 	Name, Nodes, Pinned              string
-	Binds                            string // empty if no resource limits the pool
+	Binds                            string // what keeps the pool from having fewer nodes, such as memory; may be empty
 	Cost, Packed, SameTypes, AnyType string
 }
 
-// PoolRows returns the cells of the pools, and marks each estimate with a tilde. A pool has the name of its cluster if there are several.
+// PoolRows returns the cells of the pools, and marks each estimate with a tilde. If the pools are in several clusters, each name begins
+// with the cluster.
 func PoolRows(pools []*tidemarkv1.Pool) (rows []PoolRow) {
 	hasClusters := slices.ContainsFunc(pools, func(pool *tidemarkv1.Pool) bool { return pool.GetCluster() != pools[0].GetCluster() })
 	for _, pool := range pools {
@@ -61,7 +64,8 @@ func FormatPools(pools *tidemarkv1.ListPoolsResponse, columns int) string {
 	return table.String() + "\n" + paragraphs
 }
 
-// DescribePools returns the summary without the Lead, and then a paragraph for each pin.
+// DescribePools returns the paragraphs of the summary, and then a paragraph for each pin. It leaves out the first paragraph if Lead has
+// already put that at the top of the report.
 func DescribePools(pools *tidemarkv1.ListPoolsResponse) []string {
 	paragraphs := slices.Clone(pools.GetSummary())
 	if Lead(nil, pools) != "" {

@@ -1,5 +1,5 @@
-// Package report has what the reports of several commands say alike: amounts, paragraphs, and the tables of requests and node pools.
-// The arithmetic behind them is in the package savings.
+// Package report has the parts that the reports of several commands share: amounts, paragraphs, and the tables of requests and node pools.
+// The arithmetic behind them is in the package savings. A service in a report is one container of a workload.
 package report
 
 import (
@@ -18,10 +18,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// ProvisionalNote explains the tilde in a table.
+// ProvisionalNote explains the tilde in a table. It marks a provisional size: an estimate for a service that cannot be scaled down yet.
 const ProvisionalNote = "Sizes with ~ are provisional: the service is new, its usage has gaps, its memory setting is unknown, or it may not be restarted."
 
-// UnfreedProvisionalNote explains the tilde in a table that the sums of a breakdown follow.
+// UnfreedProvisionalNote is like ProvisionalNote, for a table that is followed by sums of the freed requests.
 const UnfreedProvisionalNote = ProvisionalNote + " They do not count as freed."
 
 // FormatAmount prints an amount for people: memory has at most two decimals, as in "6.5Gi".
@@ -47,7 +47,8 @@ func FormatLimit(resource size.Resource, limits *tidemarkv1.Limits) string {
 	return FormatAmount(resource, amount)
 }
 
-// DescribeUnknownSettings says how much memory unknown settings keep, and what would free it. It returns "" if they keep none.
+// DescribeUnknownSettings returns a paragraph about the services whose memory is not scaled down because the configured size of their heap
+// or cache is unknown. It says how much memory they keep, and how to state that size. It returns "" if there is no such service.
 func DescribeUnknownSettings(all []*tidemarkv1.Recommendation) string {
 	var (
 		services []string
@@ -65,7 +66,7 @@ func DescribeUnknownSettings(all []*tidemarkv1.Recommendation) string {
 		"memory_setting in a policy: none, an amount such as 2Gi, or a share such as 50%%.", phrase.List(services, 3), savings.FormatTotal(kept.GiB()), labelname.MemorySetting)
 }
 
-// Namespace returns the namespace of a service's workload, or else its tenant.
+// Namespace returns the namespace of a service's workload. Without one, it returns the part of the service's name before the first slash.
 func Namespace(r *tidemarkv1.Recommendation) string {
 	return cmp.Or(r.GetWorkload().GetNamespace(), model.Tenant(r.GetService()))
 }

@@ -60,7 +60,8 @@ func FormatParagraphs(paragraphs []string, columns int) (text string) {
 	return text
 }
 
-// Wrap joins words into lines of at most the given width, unless one word is longer.
+// Wrap joins words into lines of at most the given width, unless one word is longer. A line that is continued ends in the separator without
+// its spaces, such as "," for ", ".
 func Wrap(words []string, separator string, width int) (lines []string) {
 	end := strings.TrimRight(separator, " ")
 	for _, word := range words {

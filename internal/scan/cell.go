@@ -10,11 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// cell is an amount of a service as the report shows it, with the amount that it should become.
+// cell is a cell in the report's table: a request, a limit or a number of replicas, with the amount that it should become.
 type cell struct {
 	from, to      string // to is empty if the amount stays
-	isProvisional bool
-	isWithheld    bool
+	isProvisional bool   // to is only an estimate, as for a workload that is too new for a scale-down
+	isWithheld    bool   // the change should not be made, because the policy forbids it or the data are in doubt
 }
 
 // String returns a text such as "4→2". A provisional amount has a tilde, and one that is withheld parentheses.
@@ -46,7 +46,7 @@ func requestCell(r *tidemarkv1.Recommendation, resource size.Resource) cell {
 	current, recommended := savings.Sizes(r)
 	_, estimate := savings.Estimate(r)
 	from := report.FormatAmount(resource, current.Get(resource))
-	// A source that knows the limits has seen the whole container, so a request of 0 is missing, and not unknown.
+	// A request of 0 is either missing or unknown. If the limits are known, the container's whole spec was seen, so the request is missing.
 	if current.Get(resource) == 0 && r.GetCurrentLimits() != nil && resource != size.Replicas {
 		from = "none"
 	}

@@ -1,4 +1,5 @@
-// Package scan sizes a fleet once, without a server that keeps running, and says what it has found.
+// Package scan recommends sizes for all workloads once, without a server that keeps running, and reports what it has found. A service
+// here is one container of a workload.
 //
 // [FromPrometheus], [FromCluster], [FromFiles] and [FromTables] return an [Input]. [Input.Run] evaluates its services as a server would, and
 // [Input.Search] selects those of a [Result], from which the [Report] and the estimate of the [Pools] are made.

@@ -19,13 +19,14 @@ import (
 )
 
 // This file lets a scan read recorded usage from CSV files, in place of a Prometheus. It copies the usage into the scan's temporary tables,
-// in slots of ten minutes.
+// in slots of ten minutes. A scan computes recommendations once, with a temporary server and database. A service is one container of a
+// workload.
 
 // servicesAtOnce is the number of services whose usage a scan holds in memory at one time.
 const servicesAtOnce = 100
 
-// FromFiles returns the input for CSV files with usage and with the requests of the services, as a backtest reads them. With
-// namespaces, it has only the services of those.
+// FromFiles returns the input for CSV files in the format of the backtest command. usageFiles have the usage, and serviceFiles the requests
+// and labels of the services. If namespaces is not empty, only their services are read.
 func FromFiles(usageFiles, serviceFiles, namespaces []string, policies *policy.Set) (*Input, error) {
 	checks := recording.NewChecks(policies)
 	checks.IsScan = true
@@ -55,9 +56,10 @@ type recordedFleet struct {
 	namespaces []string
 	now        time.Time
 	end        time.Time // of the newest slot; zero before the first service
-	ended      []string  // the services that a server would have forgotten
+	ended      []string  // the services that are left out because their usage ends a week or more before end
 }
 
+// save writes the usage in batches of servicesAtOnce, and then the sizes of all services.
 func (f *recordedFleet) save(ctx context.Context, db *clickhouse.DB, source backtest.Source) error {
 	var sizes []model.Service
 	usage := map[string][]recommender.Slot{}
@@ -99,6 +101,7 @@ func (f *recordedFleet) convert(service *backtest.Service) (row model.Service, u
 		return row, nil
 	}
 	usage = service.Usage()
+	// A server forgets a service that has had no usage for a week, so it would not report this one.
 	if usage[len(usage)-1].Start < f.end.AddDate(0, 0, -7).Add(time.Hour).Unix() {
 		f.ended = append(f.ended, service.Name)
 		return row, nil
@@ -108,10 +111,13 @@ func (f *recordedFleet) convert(service *backtest.Service) (row model.Service, u
 		usage[i].Start += shift
 	}
 	row = model.Service{Name: service.Name, Size: service.Provisioned, Limits: service.Limits, Labels: service.Labels}
+	// The size counts from the first usage, but not from before the oldest time that a server reads. Without replicas, the service would
+	// count as deleted.
 	row.Time, row.Size.Replicas = time.Unix(max(usage[0].Start, f.now.Add(-recommender.SignalLifetime).Unix()), 0), max(1, row.Size.Replicas)
 	if service.Container != "" {
 		row.Workload = &tidemarkv1.Workload{Container: service.Container}
 	}
+	// Keep only the last 8 days, which recommendations are computed from. The copy lets the older usage be freed.
 	first := slices.IndexFunc(usage, func(slot recommender.Slot) bool { return slot.Start >= f.now.Add(-recommender.Window).Unix() })
 	return row, slices.Clone(usage[first:])
 }

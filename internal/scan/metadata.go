@@ -23,8 +23,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// listMetadata returns the labels and annotations that policies and pools depend on, as kube-state-metrics does not export them by default.
-// It leaves out what the user may not read, which the source then reports as missing.
+// listMetadata reads from the API server the labels and annotations that select policies and node pools. A scan takes all else from
+// Prometheus, but kube-state-metrics does not export these by default. It leaves out the objects that the user may not read, and the code
+// that reads Prometheus then reports their labels as missing.
 func listMetadata(ctx context.Context, config *rest.Config, namespaces []string, policies *policy.Set) (_ []prometheus.Metadata, warnings []string) {
 	client, err := metadata.NewForConfig(config)
 	if err != nil {
@@ -44,6 +45,7 @@ func listMetadata(ctx context.Context, config *rest.Config, namespaces []string,
 		for kind, resource := range described {
 			l.list(ctx, namespace, kind, resource)
 		}
+		// The metadata of pods is needed only if a policy lets teams make settings, such as a minimum size, in annotations and labels.
 		if policies.HasTeams() {
 			l.list(ctx, namespace, "Pod", schema.GroupVersionResource{Version: "v1", Resource: "pods"})
 		}
@@ -56,8 +58,8 @@ func listMetadata(ctx context.Context, config *rest.Config, namespaces []string,
 	return l.found, warnings
 }
 
-// describedResources returns the custom resources with a built-in description, by kind. It leaves out those that the cluster is known
-// not to have, as a user who may not list them would be warned for nothing.
+// describedResources returns, by kind, the custom resources of the operators that Tidemark supports out of the box. It leaves out those
+// that the cluster is known not to have, as a user who may not list them would be warned for nothing. If discovery fails, it returns all.
 func describedResources(ctx context.Context, config *rest.Config) map[string]schema.GroupVersionResource {
 	var groups metav1.APIGroupList
 	client, err := discovery.NewDiscoveryClientForConfig(config)
@@ -81,7 +83,7 @@ func describedResources(ctx context.Context, config *rest.Config) map[string]sch
 type metadataLister struct {
 	client metadata.Interface
 	found  []prometheus.Metadata
-	unread map[string]string // the name and the failure of each resource, by its name
+	unread map[string]string // by resource: a text for the warning, such as "pods (forbidden)"
 }
 
 // listNamespaces reads one namespace, or all.
@@ -126,8 +128,9 @@ func (l *metadataLister) noteFailure(resource schema.GroupVersionResource, err e
 	}
 }
 
-// warnOfIgnoredSettings is for a scan under the built-in policy, which lets teams set nothing. Without the warning, an export could go
-// below a minimum that the server heeds, and nobody would know why.
+// warnOfIgnoredSettings is for a scan without a policy file. The built-in policy ignores what teams have set in annotations, but the policy
+// of their server may heed it. Without the warning, the scan could export a size below a team's minimum, and nobody would know why it
+// differs from the server's.
 func (in *Input) warnOfIgnoredSettings(ctx context.Context, db *clickhouse.DB) error {
 	services, err := db.Services(ctx, time.Time{})
 	if err != nil {

@@ -12,13 +12,15 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Pools is what the sizes of a scan would do to the bill, as a server would answer. Its currency is empty if neither the flags nor
-// OpenCost give prices, and its notes say what the estimate lacks, or why there is none.
+// Pools is the estimate of what the node pools would cost with the sizes that a scan recommends, in the message with which a server would
+// answer. Its currency is empty if neither the flags nor OpenCost give prices, and its notes say what the estimate lacks, or why there is
+// none.
 type Pools struct{ *tidemarkv1.ListPoolsResponse }
 
-// Pools estimates the bill. It gives the selected services their sizes, and leaves all other pods as they are.
+// Pools estimates the bill for the nodes. The containers that the user has selected count with their recommended sizes, and all others as
+// they are.
 func (r *Result) Pools(ctx context.Context) (Pools, error) {
-	if r.input.readNodes == nil {
+	if r.input.readNodes == nil { // Recorded files have no nodes.
 		return Pools{&tidemarkv1.ListPoolsResponse{}}, nil
 	}
 	clusters, notes, err := r.input.readNodes(ctx)
@@ -33,6 +35,7 @@ func (r *Result) Pools(ctx context.Context) (Pools, error) {
 	for _, service := range r.Services {
 		sized := service.GetRecommendation()
 		sizes[sized.GetService()] = savings.ForNodes(sized)
+		// The two totals differ if the service has a provisional size: an estimate for one that cannot be scaled down yet.
 		hasProvisional = hasProvisional || savings.EstimatedTotals(sized) != savings.TotalsOf(sized)
 	}
 	estimate := nodepool.Estimate(nodes, sizes, nodepool.Prices(r.query.Prices))
@@ -77,5 +80,5 @@ func (p Pools) format(l Layout) string {
 // Rows returns the cells of the table.
 func (p Pools) Rows() []report.PoolRow { return report.PoolRows(p.Pools) }
 
-// Paragraphs returns the summary and the pins.
+// Paragraphs returns the summary, and a paragraph for each of a few nodes that no autoscaler can remove.
 func (p Pools) Paragraphs() []string { return report.DescribePools(p.ListPoolsResponse) }

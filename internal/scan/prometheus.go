@@ -17,9 +17,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// FromPrometheus returns the input that a source reads through its API. The name says in the report which Prometheus that is.
+// FromPrometheus returns the input for a scan of a Prometheus. source is the importer that copies its history into the scan's temporary
+// database. name says in the report which Prometheus that is.
 func FromPrometheus(name string, source *prometheus.Prometheus) *Input {
-	source.Monitor = monitor.New("source prometheus")
+	source.Monitor = monitor.New("source prometheus") // collects the importer's problems and warnings
 	input := &Input{name: name, readNodes: source.ReadNodes}
 	input.fill = func(ctx context.Context, db *clickhouse.DB) error {
 		source.Tables = db
@@ -32,8 +33,10 @@ func FromPrometheus(name string, source *prometheus.Prometheus) *Input {
 }
 
 // FromCluster is like FromPrometheus, but first connects the source to a Prometheus in a cluster, through the API server. name is the
-// Prometheus' Service as NAMESPACE/NAME, which a port and a path may follow. If it is empty, FromCluster looks for the Service. The
-// policies say whether the settings of teams have to be read.
+// Prometheus' Service as NAMESPACE/NAME, which a port and a path may follow. If it is empty, FromCluster looks for the Service.
+//
+// It also reads the labels and annotations that Prometheus lacks from the API server. Those of pods are read only if the policies let teams
+// make settings there.
 func FromCluster(ctx context.Context, cluster *rest.Config, name string, policies *policy.Set, source *prometheus.Prometheus, stderr io.Writer) (*Input, error) {
 	config := rest.CopyConfig(cluster)
 	config.WarningHandler = rest.NoWarnings{}
@@ -57,19 +60,22 @@ func FromCluster(ctx context.Context, cluster *rest.Config, name string, policie
 	return input, nil
 }
 
-// shortHistory returns a warning if Prometheus has less history than the source has asked for.
+// shortHistory returns a warning if Prometheus has less history than the source has asked for. The source asks for Backfill of usage, and
+// for Recall of sizes and OOM kills. A history that is short by only a day or two gets no warning.
 func shortHistory(source *prometheus.Prometheus) []string {
 	const day = 24 * time.Hour
 	length, wanted := time.Since(source.HistoryStart()), max(source.Recall-day, source.Backfill)
 	if source.HistoryStart().IsZero() || length > wanted-day {
 		return nil
 	}
-	has, cost := fmt.Sprintf("%.0f days", length.Hours()/24), "an OOM kill before that is unknown, and the memory that it has led to may be taken back"
+	duration := fmt.Sprintf("%.0f days", length.Hours()/24)
+	consequence := "an OOM kill before that is unknown, and the memory that it has led to may be taken back"
 	if length < 36*time.Hour {
-		has = fmt.Sprintf("%.0f h", length.Hours())
+		duration = fmt.Sprintf("%.0f h", length.Hours())
 	}
 	if length < 3*day {
-		cost = "that is too little to scale memory down, so every service counts as new"
+		consequence = "that is too little to scale memory down, so every service counts as new"
 	}
-	return []string{fmt.Sprintf("Prometheus has %s of history: %s. Keep 90 days in Prometheus, or run a server, which remembers as long", has, cost)}
+	return []string{fmt.Sprintf("Prometheus has %s of history: %s. Keep 90 days in Prometheus, or run a server, which remembers as long",
+		duration, consequence)}
 }

@@ -23,7 +23,10 @@ import (
 )
 
 // This file decides what the report of a scan says: a row for each service, advice, notes and a summary. table.go and page.go print it. An
-// objection is a reason that keeps a service from the size that its usage alone calls for, such as its page cache.
+// objection is a reason that keeps a service from the size that its usage alone calls for, such as its page cache. A service is one
+// container of a workload. It is at risk if it has had a shortage such as an OOM kill, lacks a request, or uses more memory than it
+// requests. A provisional size is an estimate for a service that cannot be scaled down yet. A change is withheld if the policy forbids it,
+// or the data are in doubt.
 
 const policyNote = "To try a setting of the policy, write it under `defaults:` in a YAML file, and scan with `--policy FILE`."
 
@@ -34,7 +37,7 @@ type Report struct {
 	Currency     string // empty without prices
 	Warnings     []string
 	Rows         []*serviceRow // those at risk first, and then by the size of their change
-	AtRisk       int
+	AtRisk       int           // how many services are at risk
 	Breakdown    report.Breakdown
 	Advice       []adviceRow // the most valuable first
 	Notes        []objectionNote
@@ -55,21 +58,21 @@ type serviceRow struct {
 	CPULimit, MemoryLimit cell
 	UsedCPU, UsedMemory   string
 	Freed                 savings.Amount
-	Money                 string // what that is worth in a month
+	Money                 string // what Freed is worth in a month
 
-	change    float64 // weighs what would be added and what would be taken alike
+	change    float64 // the price of the change, for sorting; a raise counts as much as a scale-down
 	showsMean bool    // Replicas has the mean of the last week
 }
 
 // adviceRow is one piece of advice for a service.
 type adviceRow struct {
 	Service, Sentence string
-	Row               int // of the service
+	Row               int // the index of the service in Report.Rows
 	Freed             savings.Amount
 	Money             string // for a month
 }
 
-// objectionNote explains an objection by its first service.
+// objectionNote counts the services with one kind of objection, and quotes the message of the first as an example.
 type objectionNote struct {
 	Name     string
 	Services int
@@ -114,6 +117,7 @@ func newServiceRow(service *tidemarkv1.ServiceSummary, prices savings.Prices) *s
 	row.Money = savings.FormatTotal(prices.Cost(row.Freed))
 	for _, why := range r.GetReasons() {
 		isKnown := slices.ContainsFunc(row.Objections, func(other *tidemarkv1.Reason) bool { return other.GetCode() == why.GetCode() })
+		// List each code once, and not if it is already listed as a risk.
 		if isObjection(why.GetCode()) && !slices.Contains(row.Risks, reason.Risk(why.GetCode())) && !isKnown {
 			row.Objections = append(row.Objections, why)
 		}
@@ -122,13 +126,15 @@ func newServiceRow(service *tidemarkv1.ServiceSummary, prices savings.Prices) *s
 	row.Memory, row.MemoryLimit = requestCell(r, size.Memory), limitCell(r, size.Memory)
 	row.Replicas = requestCell(r, size.Replicas)
 	if mean := r.GetMeanReplicas(); mean > 0 && !row.Replicas.changes() {
+		// A job may run a small fraction of the time. Show two significant digits of a mean below 1, with at most three decimals.
 		decimals := min(max(1, 1-int(math.Floor(math.Log10(mean)))), 3)
 		row.Replicas, row.showsMean = cell{from: fmt.Sprintf("ø%.*f", decimals, mean)}, true
 	}
 	return row
 }
 
-// isObjection reports whether a reason says more than that the size follows the usage.
+// isObjection reports whether a reason is worth a note. It is not if it only says that the size follows the usage, or when a change may be
+// made.
 func isObjection(code string) bool {
 	ordinary := []string{
 		reason.NeedsMoreCPU, reason.NeedsLessCPU, reason.NeedsMoreMemory, reason.NeedsLessMemory, reason.NeedsMoreReplicas, reason.NeedsLessReplicas,

@@ -14,12 +14,13 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Query selects services, each with its sidecars, and says what their requests are worth. The zero value selects all.
+// Query selects the services that a scan reports on, and says what their requests are worth. A service is one container of a workload, and
+// selecting a main container selects its sidecars too. The zero value selects all.
 type Query struct {
 	Services         []string // names or patterns
 	Selector         string   // of labels
 	Namespaces       []string // that the input has been limited to
-	MinChangePercent float64
+	MinChangePercent float64  // leaves out the services whose recommended change is smaller
 
 	GroupBy  string // the label by which the report sums services, in place of their namespace
 	Prices   savings.Prices
@@ -30,7 +31,8 @@ func (q *Query) selectsAll() bool {
 	return len(q.Services) == 0 && len(q.Namespaces) == 0 && q.Selector == "" && q.MinChangePercent == 0
 }
 
-// NamespacesOf returns the namespaces that hold all services of the patterns, or nil if that may be any. Reading only those is cheaper.
+// NamespacesOf returns the namespaces in which patterns such as "shop/*" can match, so that a scan need read only those. It returns nil if
+// a pattern can match in any namespace, as "*/db" and "db" do.
 func NamespacesOf(patterns []string) (namespaces []string) {
 	for _, pattern := range patterns {
 		namespace, _, ok := strings.Cut(pattern, "/")
@@ -44,15 +46,15 @@ func NamespacesOf(patterns []string) (namespaces []string) {
 
 // Result is the services that a query has selected.
 type Result struct {
-	Services  []*tidemarkv1.ServiceSummary // in the order of their priority, and without their temporary CPU
-	Breakdown *tidemarkv1.Breakdown
-	Currency  string // empty without prices
+	Services  []*tidemarkv1.ServiceSummary // the most important first, and without CPU that is only for a surge of load
+	Breakdown *tidemarkv1.Breakdown        // divides their requests into used, freed and idle ones
+	Currency  string                       // empty without prices
 
 	input *Input
 	query Query
 }
 
-// Search returns the result of a query. The client is the one that Run has passed.
+// Search returns the result of a query. client is connected to the scan's temporary server, and comes from Input.Run.
 func (in *Input) Search(ctx context.Context, client tidemarkv1.FleetServiceClient, query Query) (*Result, error) {
 	result := &Result{input: in, query: query}
 	request := &tidemarkv1.SearchServicesRequest{Order: tidemarkv1.ServiceOrder_SERVICE_ORDER_PRIORITY, Filter: &tidemarkv1.Filter{
@@ -65,7 +67,8 @@ func (in *Input) Search(ctx context.Context, client tidemarkv1.FleetServiceClien
 		}
 		for _, service := range page.GetServices() {
 			service.Recommendation = model.ForSavings(service.GetRecommendation())
-			// A DaemonSet in several node pools has a row for each.
+			// A DaemonSet in several node pools has a service for each pool, and one for all its pods. Skip the latter, or its pods would
+			// count twice.
 			if !model.IsSplit(service.GetRecommendation().GetLabels()) {
 				result.Services = append(result.Services, service)
 			}

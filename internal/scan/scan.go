@@ -24,16 +24,17 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine"
 )
 
-// Input is the history that a scan sizes from.
+// Input is the recorded usage and sizes from which a scan computes its recommendations. A scan loads them into a temporary ClickHouse, and
+// runs a Tidemark server on that within this process.
 type Input struct {
-	name     string
-	fill     func(context.Context, *clickhouse.DB) error
-	warnings []string // which fill may add to
+	name     string                                      // says in the report where the data are from
+	fill     func(context.Context, *clickhouse.DB) error // writes the data into the database
+	warnings []string                                    // which fill may add to
 
 	// readNodes may be called after fill. It is nil for files.
 	readNodes func(context.Context) (clusters []*tidemarkv1.WriteNodesRequest, notes []string, err error)
 
-	tables historyReader // while Run calls its function
+	tables historyReader // the temporary database; valid only until Run returns
 }
 
 // FromTables returns the input that a function writes into the tables.
@@ -44,8 +45,9 @@ func FromTables(name string, fill func(context.Context, *clickhouse.DB) error) *
 // inMemoryBuffer is the size of the buffers that take the place of sockets.
 const inMemoryBuffer = 1 << 20
 
-// Run does what `tidemark up` does, until every service has been evaluated once, and then calls use with a client. The parts talk
-// in memory, and the tables are in a temporary directory. The config gives the policy and prices. Warnings are printed last.
+// Run starts a temporary database and a server, and waits until every service (one container of a workload) has a recommendation. It then
+// calls use with a client of that server. The parts talk in memory, and the tables are in a temporary directory. The config gives the
+// policy and prices. Warnings are printed last.
 func (in *Input) Run(ctx context.Context, config server.Config, stderr io.Writer, use func(*tidemark.Client) error) error {
 	if !signal.Ignored(syscall.SIGHUP) { // A terminal that closes would leave the tables behind. Under nohup the scan goes on.
 		var stop context.CancelFunc
@@ -53,8 +55,10 @@ func (in *Input) Run(ctx context.Context, config server.Config, stderr io.Writer
 		defer stop()
 	}
 	config.Listen, config.Listener, config.Insecure = "localhost:0", bufconn.Listen(inMemoryBuffer), true
+	// A scan resizes nothing. So the server expects no agents to apply its sizes, and does not limit the number of scale-downs in an hour.
 	config.WithoutAgents, config.Brake = true, server.BrakeOff
-	var tables struct{ *clickhouse.DB } // opened after all settings have been checked
+	// server.New checks the settings, which should fail before the database is started. So it gets a wrapper, whose DB is set later.
+	var tables struct{ *clickhouse.DB }
 	s, err := server.New(config, &tables, NewLogger(stderr))
 	if err != nil {
 		return err
@@ -69,6 +73,7 @@ func (in *Input) Run(ctx context.Context, config server.Config, stderr io.Writer
 				return err
 			}
 		}
+		// The server reads usage from a view, which has to include the rows that were just written.
 		if err := db.RefreshUsage(ctx); err != nil {
 			return err
 		}
@@ -108,7 +113,7 @@ func withTemporaryTables(ctx context.Context, use func(*clickhouse.DB) error) (e
 	return use(db)
 }
 
-// whenEvaluated runs a server until use has returned, which it calls after the first sweep.
+// whenEvaluated runs a server, calls use once every service has been evaluated, and stops the server when use returns.
 func whenEvaluated(ctx context.Context, s *server.Server, use func(*tidemark.Client) error) error {
 	running, stop := context.WithCancel(ctx)
 	defer stop()

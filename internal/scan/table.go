@@ -48,12 +48,15 @@ func (r *Report) PrintTable(out io.Writer, l Layout) error {
 	return err
 }
 
-// printServices prints a row for each service. A name that does not fit gets a line of its own, and notes go on in the next line.
+// printServices prints a row for each service, which is one container of a workload. The columns of numbers are as wide as they need to be,
+// and the name and the notes share the rest. A name that does not fit gets a line of its own, and notes go on in the next line.
 func (r *Report) printServices(out io.Writer, l Layout) {
 	type line struct {
 		name         string
 		cells, notes []string
 	}
+	// choose takes the ten cells in the order of the headings below. It drops the two peaks in the narrow layout, and the money without
+	// prices.
 	choose := func(cells ...string) (chosen []string) {
 		for i, isShown := range []bool{true, true, true, l.hasPeaks, true, true, true, l.hasPeaks, true, r.Currency != ""} {
 			if isShown {
@@ -81,6 +84,7 @@ func (r *Report) printServices(out io.Writer, l Layout) {
 			noteWidth = max(noteWidth, len(note+","))
 		}
 	}
+	// rest is the width that remains for the name and the notes. Two spaces follow the name and each cell.
 	rest := l.columns - 2
 	for _, width := range widths {
 		rest -= width + 2
@@ -101,7 +105,7 @@ func (r *Report) printServices(out io.Writer, l Layout) {
 	fmt.Fprintln(out)
 }
 
-// unlessSame shortens the cell of a limit that is the request, and changes with it.
+// unlessSame returns the text of a limit's cell, or "=request" if it would only repeat the change of the request.
 func unlessSame(limit, request cell) string {
 	if limit == request && limit.changes() {
 		return "=request"

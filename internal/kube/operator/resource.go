@@ -18,26 +18,32 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/quantity"
 )
 
-// This file reads a custom resource with the help of the description of its Kind: whether its operator is paused or is rolling out pods,
-// and which fields have the size and the replicas. It also makes the JSON patches that change those fields.
+// An operator creates its pods from a custom resource, so a new size has to be written into that resource. Each kind keeps its fields in
+// other places, and a description (the type Kind) lists the paths to them.
+//
+// This file uses the description to read a custom resource: whether its operator is paused or is rolling out pods, and which fields hold
+// the requests, limits and replicas. It also makes the JSON patches that change those fields. An engine is the program in a container, such
+// as PostgreSQL, and its setting is the memory that it is configured to use, such as shared_buffers.
 
 // Resource is a custom resource of a described kind.
 type Resource struct {
 	*unstructured.Unstructured
 
 	Kind *Kind
-	// Template is the Deployment that TemplateRef names, or nil. The paths of resources lead into it.
+	// Template is the Deployment from which the resource takes its pod template, or nil. If there is one, requests and limits are read and
+	// written in that Deployment.
 	Template *unstructured.Unstructured
 }
 
 func (r *Resource) String() string { return r.GetKind() + " " + r.GetName() }
 
-// TemplateRef returns the object that has the resource's pod template. The name is empty if it has its own.
+// TemplateRef returns the object from which the resource takes its pod template. The name is empty if the template is in the resource
+// itself.
 func (r *Resource) TemplateRef() (kind, name string) {
 	return r.Kind.TemplateRef(r.Object)
 }
 
-// TemplateRef is like that of a Resource, for one that is given as a map.
+// TemplateRef is like Resource.TemplateRef, for a resource that is given as a map.
 func (k *Kind) TemplateRef(resource map[string]any) (kind, name string) {
 	if k.templateRef == nil {
 		return "", ""
@@ -46,8 +52,8 @@ func (k *Kind) TemplateRef(resource map[string]any) (kind, name string) {
 	return textAt(ref, "kind"), textAt(ref, "name")
 }
 
-// Team returns what a team has set in the annotations and labels of the resource, and of the Deployment with its template. The resource
-// may be nil.
+// Team returns the options for Tidemark, such as a minimum size, that the workload's team has set in the annotations and labels of the
+// resource, or of the Deployment with its template. r may be nil.
 func (r *Resource) Team() kube.TeamSettings {
 	if r == nil {
 		return kube.TeamSettings{}
@@ -59,8 +65,8 @@ func (r *Resource) Team() kube.TeamSettings {
 	return team
 }
 
-// DescribeUnread returns a warning for a team whose settings on the resource have not reached the server. unread is the result of
-// Team().Unread. It returns "" if that has no settings.
+// DescribeUnread returns a warning about options that a team has set on the resource, but that no source (the component that reports
+// workloads to the server) has read. unread holds those options. The result is "" if there are none.
 func (r *Resource) DescribeUnread(unread kube.TeamSettings) string {
 	if len(unread.Values) == 0 {
 		return ""
@@ -79,7 +85,8 @@ func (r *Resource) Paused() string {
 	return ""
 }
 
-// Rolling says what shows that the operator is changing pods or is about to, or returns "".
+// Rolling returns the evidence that the operator is changing pods or is about to, such as a condition in the status. It returns "" if there
+// is none.
 func (r *Resource) Rolling() string {
 	if path := r.Kind.observedGeneration; path != nil && path.text(r.Object) != strconv.FormatInt(r.GetGeneration(), 10) {
 		return "the operator has not processed its latest change"
@@ -97,7 +104,8 @@ func (r *Resource) Rolling() string {
 	return ""
 }
 
-// Downtime says what shows that the operator would replace pods with an outage, such as a primary without a switchover, or returns "".
+// Downtime returns the evidence that replacing the pods would cause an outage, as when a primary is restarted without a switchover. It
+// returns "" if there is none.
 func (r *Resource) Downtime() string {
 	for _, c := range r.Kind.graceful {
 		if !c.holds(r.Object) {
@@ -111,7 +119,8 @@ func (r *Resource) Downtime() string {
 // memory, so that the setting stays the same share of it. The description of the kind says where that setting is.
 const SettingAnnotation = "tidemark.dev/follow-memory"
 
-// Updated returns how many of the replicas of a custom workload are of its latest version. All are if the kind does not tell.
+// Updated returns how many replicas of a workload of a custom kind run its latest version. If the description has no path to that number,
+// all replicas count as updated.
 func (r *Resource) Updated(workload *unstructured.Unstructured, replicas int32) int32 {
 	if r.Kind.updatedReplicas == nil {
 		return replicas
@@ -120,7 +129,9 @@ func (r *Resource) Updated(workload *unstructured.Unstructured, replicas int32) 
 	return int32(updated)
 }
 
-// partsOf returns the parts that are about a workload, with $item filled in.
+// partsOf returns the parts of the description whose labels match a workload. A part holds the paths for one set of pods, such as the
+// proxies of a database. A path may contain the variable $item, as in spec.replsets[name=$item], which is replaced here with a value from
+// the workload.
 func (r *Resource) partsOf(workload *unstructured.Unstructured) []part {
 	var parts []part
 	labels := workload.GetLabels()
@@ -136,17 +147,19 @@ func (r *Resource) partsOf(workload *unstructured.Unstructured) []part {
 	return parts
 }
 
-// Sizes returns the fields that set the resources of a workload's containers, by container. The first part with a field for a
-// container counts.
+// Sizes returns the fields that set the requests and limits of a workload's containers, by container. If several parts of the description
+// have a field for a container, the first one counts.
 func (r *Resource) Sizes(workload *unstructured.Unstructured) map[string]*Field {
 	object, fields := cmp.Or(r.Template, r.Unstructured), map[string]*Field{}
 	for _, p := range r.partsOf(workload) {
 		containers := []string{p.container}
+		// A part that names no container applies to each container in the list that its path goes through.
 		if p.container == "" {
 			containers = p.resources.choices(containerVariable, object.Object)
 		}
 		for _, container := range containers {
 			if field := findField(object, p.resources.with(containerVariable, container)); field != nil && fields[container] == nil {
+				// The setting follows the memory if the description fixes its share, or if the resource asks to keep the present share.
 				if p.setting.share > 0 || r.GetAnnotations()[SettingAnnotation] == "true" {
 					field.setting = p.setting
 				}
@@ -183,9 +196,9 @@ type Field struct {
 	DeletesVolumes bool
 	MinReplicas    int32
 
-	value   any
-	pointer string
-	setting setting // that follows the memory in the field, if it has a path
+	value   any     // nil if the field is not set
+	pointer string  // the Path as a JSON pointer
+	setting setting // the engine's setting that changes with the memory in this field; its path is nil if there is none
 }
 
 func findField(object *unstructured.Unstructured, path Path) *Field {
@@ -208,7 +221,7 @@ func (f *Field) Setting() string {
 	return f.setting.path[len(f.setting.path)-1].key
 }
 
-// SettingPath returns the path of that setting, or nil.
+// SettingPath returns the path of the setting that follows the memory in the field, or nil.
 func (f *Field) SettingPath() Path { return f.setting.path }
 
 // Count returns the number in the field. It is 1 if there is none, as for the replicas of a Deployment.
@@ -227,15 +240,15 @@ var sizes = []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory}
 
 // Resources returns the CPU and memory in the field's requests and limits.
 func (f *Field) Resources() (corev1.ResourceRequirements, error) {
-	has := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}}
+	current := corev1.ResourceRequirements{Requests: corev1.ResourceList{}, Limits: corev1.ResourceList{}}
 	fields, ok := f.value.(map[string]any)
 	if !ok && f.value != nil {
-		return has, fmt.Errorf("%s is not a map with requests and limits", f)
+		return current, fmt.Errorf("%s is not a map with requests and limits", f)
 	}
-	for _, list := range listsOf(has) {
+	for _, list := range listsOf(current) {
 		amounts, ok := fields[list.name].(map[string]any)
 		if !ok && fields[list.name] != nil {
-			return has, fmt.Errorf("%s has %s that are not a map", f, list.name)
+			return current, fmt.Errorf("%s has %s that are not a map", f, list.name)
 		}
 		for _, name := range sizes {
 			if amounts[string(name)] == nil {
@@ -243,12 +256,12 @@ func (f *Field) Resources() (corev1.ResourceRequirements, error) {
 			}
 			amount, err := quantity.Parse(textOf(amounts[string(name)]))
 			if err != nil {
-				return has, fmt.Errorf("%s has %s.%s that is not a quantity", f, list.name, name)
+				return current, fmt.Errorf("%s has %s.%s that is not a quantity", f, list.name, name)
 			}
 			list.amounts[name] = amount
 		}
 	}
-	return has, nil
+	return current, nil
 }
 
 type resourceList struct {
@@ -278,20 +291,21 @@ func (f *Field) SetCount(count int32) []Operation {
 	return append(f.guard(), Operation{"add", f.pointer, count})
 }
 
-// SetResources returns a patch that sets the CPU and memory that differ. Everything else in the field stays, such as storage. A
-// field without a value gets all resources, as it then replaces a default as a whole. Resources must have succeeded.
-func (f *Field) SetResources(gets corev1.ResourceRequirements) []Operation {
-	patch := append(f.guard(), f.setSetting(gets)...)
+// SetResources returns a patch that sets those amounts of CPU and memory that differ from the wanted ones. Everything else in the field
+// stays, such as storage. If the field is not set yet, the patch writes all wanted resources, because the new value replaces a default as a
+// whole. The caller must have checked that Resources returns no error.
+func (f *Field) SetResources(wanted corev1.ResourceRequirements) []Operation {
+	patch := append(f.guard(), f.setSetting(wanted)...)
 	if f.value == nil {
-		return append(patch, Operation{"add", f.pointer, corev1.ResourceRequirements{Requests: gets.Requests, Limits: gets.Limits}})
+		return append(patch, Operation{"add", f.pointer, corev1.ResourceRequirements{Requests: wanted.Requests, Limits: wanted.Limits}})
 	}
-	has, _ := f.Resources()
+	current, _ := f.Resources()
 	fields, _ := f.value.(map[string]any)
-	for i, list := range listsOf(gets) {
+	for i, list := range listsOf(wanted) {
 		pointer, exists := f.pointer+"/"+list.name, fields[list.name] != nil
 		for _, name := range sizes {
 			amount, ok := list.amounts[name]
-			if !ok || amount.Equal(listsOf(has)[i].amounts[name]) {
+			if !ok || amount.Equal(listsOf(current)[i].amounts[name]) {
 				continue
 			}
 			if !exists {
@@ -303,21 +317,23 @@ func (f *Field) SetResources(gets corev1.ResourceRequirements) []Operation {
 	return patch
 }
 
-// setSetting returns the operations that give the field's setting its share of a new amount of memory. They add the maps on its path
-// that are missing.
-func (f *Field) setSetting(gets corev1.ResourceRequirements) []Operation {
+// setSetting returns the operations that scale the engine's setting with the memory. For example, a setting of 256MB becomes 512MB when the
+// memory goes from 1Gi to 2Gi. The share is the one in the description, or else the present one.
+func (f *Field) setSetting(wanted corev1.ResourceRequirements) []Operation {
 	memoryOf := func(r corev1.ResourceRequirements) int64 {
 		return cmp.Or(r.Limits.Memory().Value(), r.Requests.Memory().Value())
 	}
-	has, _ := f.Resources()
-	if f.setting.path == nil || memoryOf(gets) == 0 || memoryOf(gets) == memoryOf(has) {
+	current, _ := f.Resources()
+	if f.setting.path == nil || memoryOf(wanted) == 0 || memoryOf(wanted) == memoryOf(current) {
 		return nil
 	}
-	share := cmp.Or(f.setting.share, settingBytes(f.setting.path.text(f.Object.Object))/float64(memoryOf(has)))
-	if !(share > 0 && share <= 1) { // It is not set, or the field has had no memory.
+	share := cmp.Or(f.setting.share, settingBytes(f.setting.path.text(f.Object.Object))/float64(memoryOf(current)))
+	if !(share > 0 && share <= 1) { // The setting or the present memory is missing, which gives 0, infinity or NaN.
 		return nil
 	}
-	var value any = fmt.Sprintf("%d%s", int64(share*float64(memoryOf(gets)))>>20, f.setting.suffix)
+	var value any = fmt.Sprintf("%d%s", int64(share*float64(memoryOf(wanted)))>>20, f.setting.suffix)
+	// A JSON patch cannot add a value to a map that does not exist. So go up the path until the parent exists, and wrap the value in a map
+	// at each step. A step with a value selects an item of a list, which cannot be created this way.
 	for path := f.setting.path; len(path) > 0 && path[len(path)-1].value == ""; path = path[:len(path)-1] {
 		if _, pointer, ok := path.find(f.Object.Object); ok {
 			return []Operation{{"add", pointer, value}}

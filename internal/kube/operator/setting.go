@@ -2,7 +2,8 @@ package operator
 
 import "cmp"
 
-// Settings returns the settings of engines in a resource, by container and then by name.
+// Settings returns the memory settings that a custom resource gives to the programs in its containers, such as the shared_buffers of
+// PostgreSQL, by container and then by name. A setting that the resource leaves out has the program's default.
 func (k *Kind) Settings(resource map[string]any) map[string]map[string]string {
 	settings := map[string]map[string]string{}
 	for _, p := range k.parts {
@@ -13,8 +14,7 @@ func (k *Kind) Settings(resource map[string]any) map[string]map[string]string {
 	return settings
 }
 
-// SettingsInRequest returns the containers for which the operator refuses a memory request below the setting of their engine. The kind may
-// be nil.
+// SettingsInRequest returns the containers for which the operator refuses a memory request below their memory setting. k may be nil.
 func (k *Kind) SettingsInRequest() (containers []string) {
 	if k == nil {
 		return nil

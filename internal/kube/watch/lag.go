@@ -17,7 +17,7 @@ import (
 const (
 	streamLength   = 30 * time.Second
 	longestSilence = streamLength + 5*time.Second
-	listTimeout    = time.Minute // of one page; that of the API server
+	listTimeout    = time.Minute // for one page of a list; the API server has the same timeout
 )
 
 // lag records since when an informer may have missed changes.
@@ -70,7 +70,9 @@ func (l *lag) setStuck(isStuck bool) {
 func (i *Informer) watchWithLag(ctx context.Context, options metav1.ListOptions) (apiwatch.Interface, error) {
 	i.lag.begin()
 	isListing := options.SendInitialEvents != nil
-	if !isListing { // The first objects of a large cluster may take longer.
+	// A stream with SendInitialEvents begins with all existing objects. In a large cluster that may take longer than streamLength, so such
+	// a stream gets no timeout.
+	if !isListing {
 		options.TimeoutSeconds = new(int64(streamLength.Seconds()))
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -84,6 +86,7 @@ func (i *Informer) watchWithLag(ctx context.Context, options metav1.ListOptions)
 	if !isListing {
 		i.lag.endUnlessStuck()
 	}
+	// The events pass through a goroutine, which notices when the stream is silent.
 	forwarded := make(chan apiwatch.Event)
 	proxy := apiwatch.NewProxyWatcher(forwarded)
 	go func() {
@@ -95,7 +98,8 @@ func (i *Informer) watchWithLag(ctx context.Context, options metav1.ListOptions)
 	return proxy, nil
 }
 
-// forward passes on the events of a stream until that ends, is silent for too long, or is stopped.
+// forward passes on the events of a stream until the stream ends, is silent for too long, or is stopped. Each event shows that the informer
+// is up to date, unless it is an error or one of the existing objects with which a stream may begin.
 func (i *Informer) forward(options metav1.ListOptions, events apiwatch.Interface, to chan<- apiwatch.Event, stopped <-chan struct{}) {
 	isListing := options.SendInitialEvents != nil
 	for {
@@ -103,7 +107,7 @@ func (i *Informer) forward(options metav1.ListOptions, events apiwatch.Interface
 		case <-stopped:
 			return
 		case <-time.After(longestSilence):
-			if options.SendInitialEvents == nil { // The API server should have ended it by now.
+			if options.SendInitialEvents == nil { // The stream has a timeout, so the API server should have ended it by now.
 				i.lag.setStuck(true)
 			}
 			i.lag.begin()

@@ -9,7 +9,8 @@ import (
 // An informer normally caches whole objects. With the functions in this file it caches a small value for each object instead, which saves
 // memory in a large cluster.
 
-// entry is the identity of an object, and a value that stands for the rest. The value never changes.
+// entry is what the informer caches in place of an object: its namespace, name and resource version, and a small value. The value never
+// changes, so a shallow copy of an entry is as good as a deep one.
 type entry[T any] struct {
 	metav1.TypeMeta
 	metav1.ObjectMeta
@@ -19,7 +20,8 @@ type entry[T any] struct {
 
 func (e *entry[T]) DeepCopyObject() runtime.Object { return new(*e) }
 
-// KeepValue returns a Config.Strip that replaces each object by a value, such as a small struct.
+// KeepValue returns a function for Config.Strip, which the informer applies to each object before caching it. The function replaces the
+// object with the result of convert, such as a small struct.
 func KeepValue[T any](convert func(runtime.Object) T) func(runtime.Object) runtime.Object {
 	return func(object runtime.Object) runtime.Object {
 		if _, isStripped := object.(*entry[T]); isStripped {
@@ -42,7 +44,8 @@ func ValueOf[T any](object any) (value T) {
 	return value
 }
 
-// OnChange returns a Config.Handler that passes on the values of KeepValue. That of an absent object is the zero value.
+// OnChange returns an event handler for an informer that uses KeepValue. It calls changed with the old and the new value of an object.
+// before is the zero value for an object that was added, and after for one that was deleted.
 func OnChange[T any](changed func(before, after T)) cache.ResourceEventHandler {
 	notify := func(before, after any) { changed(ValueOf[T](before), ValueOf[T](after)) }
 	return cache.ResourceEventHandlerFuncs{

@@ -1,5 +1,5 @@
-// Package watch runs the informers of all sources and agents. They list in pages, keep only what their user needs of each object,
-// and say in one way why a watch fails.
+// Package watch runs the informers of all Tidemark components that read from Kubernetes. These informers list in pages, cache only what
+// their user needs of each object, and all report failures in the same words.
 package watch
 
 import (
@@ -26,7 +26,7 @@ import (
 const (
 	// pageSize is small, because the whole objects of a page take as much memory as thousands of stripped ones.
 	pageSize = 200
-	// smallPageSize keeps a page within the limit of an answer even if all objects have the largest size that etcd stores.
+	// smallPageSize keeps a page below the size that our HTTP client accepts, even if all objects are as large as etcd allows.
 	smallPageSize = 25
 )
 
@@ -67,7 +67,7 @@ func Subject(resource, namespace string) string {
 type Config struct {
 	Client  Client
 	Example runtime.Object // an empty object of the resource, or nil if they come in several types
-	Subject string         // see Subject
+	Subject string         // names the resource in messages, such as "pods in the namespace shop"
 	Remedy  string         // what to do if the watch is forbidden
 
 	// Strip returns what to keep of an object. It may be called again with its own result.
@@ -75,7 +75,7 @@ type Config struct {
 	Handler  cache.ResourceEventHandler
 	Indexers cache.Indexers
 
-	// MeasuresLag enables Informer.Lag, at the price of a request every 30 seconds.
+	// MeasuresLag enables Informer.Lag, which tells for how long changes may have been missed. That costs a request every 30 seconds.
 	MeasuresLag bool
 
 	// Report is called with the error of each failed attempt, and with nil when the watch works.
@@ -83,7 +83,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// ErrUnreachable is wrapped by the errors of the network. Their text is the same for all informers, so the status lists it once.
+// ErrUnreachable is wrapped by network errors. Their text names no resource, so that a component's status lists an outage once, and not
+// once for each informer.
 var ErrUnreachable = errors.New("cannot reach the Kubernetes API server")
 
 // Informer holds the objects of one resource. It is empty until it runs.
@@ -143,7 +144,7 @@ func (i *Informer) list(ctx context.Context, _ metav1.ListOptions) (runtime.Obje
 	options := metav1.ListOptions{Limit: pageSize}
 	for {
 		page, err := i.listPage(ctx, options)
-		// Any tenant can fill a page with objects of a megabyte, and that must not stop the list.
+		// Any user of the cluster can fill a page with objects of a megabyte, and that must not stop the list.
 		if errors.Is(err, httpguard.ErrTooLarge) && options.Limit > smallPageSize {
 			options.Limit = smallPageSize
 			continue
@@ -186,14 +187,18 @@ func (i *Informer) watch(ctx context.Context, options metav1.ListOptions) (apiwa
 	if _, isStream := events.(*apiwatch.StreamWatcher); err == nil && !isStream {
 		events, err = nil, &url.Error{Err: errors.New("the connection timed out or was closed")}
 	}
+	// Two errors are not worth a report, because client-go recovers from them with an ordinary list: the API server refuses to send the
+	// existing objects in the stream, or the resource version has expired.
 	_, isAnswer := errors.AsType[*apierrors.StatusError](err)
-	fallsBackToList := isAnswer && options.SendInitialEvents != nil || apierrors.IsResourceExpired(err)
+	fallsBackToList := (isAnswer && options.SendInitialEvents != nil) || apierrors.IsResourceExpired(err)
 	if !fallsBackToList {
 		i.report(ctx, err)
 	}
 	return events, err
 }
 
+// report records the result of a request, which is nil for a success, and passes it to Config.Report. Of several failures in a row, it logs
+// only the first.
 func (i *Informer) report(ctx context.Context, err error) {
 	if ctx.Err() != nil {
 		return

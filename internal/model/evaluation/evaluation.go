@@ -1,5 +1,6 @@
-// Package evaluation finds the policy of a service, and reads what that policy needs beyond the usual history. The server and the
-// commands that replay its decisions share it, so that they decide alike.
+// Package evaluation prepares the input for sizing a service, which is one container of a workload. It finds the service's policy, and
+// reads the older usage that this policy may need. The server and the commands that replay its decisions share the package, so that they
+// decide alike.
 package evaluation
 
 import (
@@ -15,7 +16,8 @@ import (
 // MaxBatchSize is how many services one query can read.
 const MaxBatchSize = 500
 
-// PolicyFor returns the policy of a service, which may be a sidecar. A node pool of a DaemonSet is selected by the name of the whole.
+// PolicyFor returns the policy of a service, which may be a sidecar. A DaemonSet may have a service for each node pool, such as
+// "shop/logs@batch". Policies select such a service by the name without the pool, "shop/logs".
 func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Workload, labels map[string]string) *recommender.Policy {
 	service = model.WholeService(service, labels)
 	if main, isSidecar := model.MainService(service, workload); isSidecar {
@@ -24,8 +26,8 @@ func PolicyFor(policies *policy.Set, service string, workload *tidemarkv1.Worklo
 	return policies.ForMain(service, workload.GetContainer(), labels)
 }
 
-// CheckPolicy fails if a service may be meant to have another policy than PolicyFor returns. Tenants may read only the error's
-// policy.PublicMessage.
+// CheckPolicy returns an error if a service may be meant to have another policy than PolicyFor returns, as when a policy selects by a label
+// that could not be read. Users who may see only their own services must be shown just the policy.PublicMessage of the error.
 func CheckPolicy(policies *policy.Set, service string, workload *tidemarkv1.Workload, labels map[string]string) error {
 	main, isSidecar := model.MainService(model.WholeService(service, labels), workload)
 	check := policies.UncertainMain
@@ -36,7 +38,8 @@ func CheckPolicy(policies *policy.Set, service string, workload *tidemarkv1.Work
 	return check(main, workload.GetContainer(), labels, labelsMissing)
 }
 
-// NodeLabels returns the label of nodes that the policy names for each of some DaemonSets, by service. It leaves out those without one.
+// NodeLabels returns, by service, the node label by which the policy of each DaemonSet divides its pods into pools. It leaves out the
+// DaemonSets whose policy names no such label.
 func NodeLabels(policies *policy.Set, daemonSets []*tidemarkv1.Allocation) map[string]string {
 	found := map[string]string{}
 	for _, a := range daemonSets {
@@ -47,10 +50,11 @@ func NodeLabels(policies *policy.Set, daemonSets []*tidemarkv1.Allocation) map[s
 	return found
 }
 
-// MemoryPeaks reads usage that is older than recommender.Window. The tables of storage.Open implement it. With others that do not,
-// services with a longer memory window are never scaled down in memory.
+// MemoryPeaks reads usage that is older than the usual 8 days (recommender.Window). A policy needs that if its memory window, the time
+// whose peak the memory has to cover, is longer. The tables of storage.Open implement the interface. With a storage that does not, the
+// memory of such services is never scaled down.
 type MemoryPeaks interface {
-	// MemoryPeaks returns at least the two slots with the highest memory usage of each day from start to end, oldest first.
+	// MemoryPeaks returns at least the two ten-minute slots with the highest memory usage of each day from start to end, oldest first.
 	MemoryPeaks(ctx context.Context, services []string, start, end time.Time) (map[string][]recommender.Slot, error)
 }
 

@@ -1,5 +1,6 @@
-// Package sentence says in one sentence why a service has changed, or where it stands. The Sizing, Events, history, the console and
-// exports all show what is made here, so they cannot contradict each other.
+// Package sentence says in one sentence why the size of a service (one container of a workload) has changed, or where it stands. The custom
+// resource Sizing, Kubernetes Events, the history, the web console and exports to Git all show the sentences that are made here, so they
+// cannot contradict each other.
 //
 // The recommender picks the deciding cause of each resource (recommender.Verdict). clause.go has the words for those causes, which are
 // stored with the recommendation. change.go builds the sentence of a change from them, and summary.go that of a state.
@@ -23,9 +24,9 @@ import (
 type Change struct {
 	Resource size.Resource
 	From, To sizing.Amount
-	Cause    *tidemarkv1.Reason // from Clause; nil if it is unknown
+	Cause    *tidemarkv1.Reason // its message can follow "because"; nil if the cause is unknown
 
-	isEstimate bool
+	isEstimate bool // To is only an estimate, so the sentence says "about"
 }
 
 // tense has the verbs for a change that is made, under way or only proposed.
@@ -41,21 +42,28 @@ var (
 // Made returns the sentence for changes that have been made, or "" if they change nothing.
 func Made(changes ...Change) string { return finish(describeAll(past, changes)) }
 
-// Exported returns the sentence for a change that an export makes in a manifest, or "" if it changes nothing. The cause may differ from
-// that of the recommendation's target, because a manifest has the highest minimum of any hour, but neither temporary CPU nor a pin that
-// ends.
+// Exported returns the sentence for a change that an export writes into a manifest, or "" if it changes nothing.
+//
+// A manifest stays for weeks, so its size may differ from the one that is recommended at this moment, and then needs another cause. If the
+// policy has minimums for certain hours, the manifest gets the highest. It gets neither CPU that is added only for a surge of load, nor a
+// size that a person has pinned for a limited time.
 func Exported(r *tidemarkv1.Recommendation, c Change) string {
 	return finish(describeAll(present, []Change{c.exported(r)}))
 }
 
-// ExportedCause returns only what follows "because" in that sentence, or "".
+// ExportedCause returns only what follows "because" in the sentence of Exported, or "".
 func ExportedCause(r *tidemarkv1.Recommendation, c Change) string { return c.exported(r).why() }
 
+// exported returns the change with the cause that explains its amount in a manifest.
 func (c Change) exported(r *tidemarkv1.Recommendation) Change {
-	now := model.SizeFromAPI(cmp.Or(r.GetPartial(), model.Lasting(r).GetRecommended()))
-	isForOtherHours := model.HasReason(r, reason.ManifestSize) && c.To.Request != now.Get(c.Resource)
-	isForWholeWindow := c.Resource == size.Memory && c.To.Request == r.GetManifestMemoryBytes() && c.To.Request > now.MemoryBytes
-	switch c = c.Following(r); {
+	// This is the size that is recommended at the moment, without CPU for a surge. Partial is set if the policy allows only a part of the
+	// change at once. The reason ManifestSize says that the manifest needs another size.
+	recommended := model.SizeFromAPI(cmp.Or(r.GetPartial(), model.Lasting(r).GetRecommended()))
+	isForOtherHours := model.HasReason(r, reason.ManifestSize) && c.To.Request != recommended.Get(c.Resource)
+	// The recommended memory request may cover only the last day. A manifest covers the whole memory window, 8 days by default.
+	isForWholeWindow := c.Resource == size.Memory && c.To.Request == r.GetManifestMemoryBytes() && c.To.Request > recommended.MemoryBytes
+	c = c.Following(r)
+	switch {
 	case isForWholeWindow && c.From.Limit == c.To.Limit:
 		c.Cause = &tidemarkv1.Reason{Message: "a manifest covers the peak of the whole memory window, and not only that of the last day"}
 	case isForOtherHours:
@@ -80,7 +88,8 @@ func (c Change) Following(r *tidemarkv1.Recommendation) Change {
 	return explained
 }
 
-// changeTo returns the change of a resource from a recommendation's current size to another one, in which 0 changes nothing.
+// changeTo returns the change of a resource from a recommendation's current size to the given one. A request of 0 in the given size means
+// that the resource stays as it is.
 func changeTo(r *tidemarkv1.Recommendation, resource size.Resource, requests *tidemarkv1.Size, limits *tidemarkv1.Limits) Change {
 	from, to := amountOf(resource, r.GetCurrent(), r.GetCurrentLimits()), amountOf(resource, requests, limits)
 	if to.Request == 0 {
@@ -93,16 +102,21 @@ func amountOf(r size.Resource, requests *tidemarkv1.Size, limits *tidemarkv1.Lim
 	return follow.AmountOf(r, model.SizeFromAPI(requests), model.LimitsFromAPI(limits))
 }
 
-// subject returns what the sentence says has changed. Of a request and a limit that differ, that is the one that the cause is about.
+// subject returns what the sentence says has changed, with the old and the new amount. That is simply "memory" or "CPU" if there is no
+// limit, or if the limit equals the request. Otherwise it is "the memory limit" if only the limit changes, or if the cause is about the
+// limit, as an OOM kill is. In all other cases it is "the memory request".
 func (c Change) subject() (name string, from, to int64) {
 	name = c.Resource.String()
 	isGuaranteed := c.From.IsGuaranteed() && c.To.IsGuaranteed()
 	if c.From.Limit == 0 || isGuaranteed {
 		return name, c.From.Request, c.To.Request
 	}
-	if c.To.Limit == 0 && c.From.IsGuaranteed() { // An estimate has no limit.
+	// An estimated size consists only of requests, so the new limit is unknown. If the old limit equals the request, the sentence need not
+	// tell the two apart.
+	if c.To.Limit == 0 && c.From.IsGuaranteed() {
 		return name, c.From.Request, c.To.Request
 	}
+	// The wording of a cause says whether that cause is about the limit, and in which direction it asks to go.
 	w := wordings[c.Cause.GetCode()]
 	limitDirection := cmp.Compare(cmp.Or(c.To.Limit, c.From.Limit), c.From.Limit)
 	causeMovesLimit := w.isAboutLimit && w.direction == limitDirection
@@ -113,7 +127,7 @@ func (c Change) subject() (name string, from, to int64) {
 	return "the " + name + " request", c.From.Request, c.To.Request
 }
 
-// direction returns up, down or 0.
+// direction returns up (1), down (-1), or 0 if nothing changes.
 func (c Change) direction() int {
 	_, from, to := c.subject()
 	return cmp.Compare(to, from)
@@ -123,7 +137,7 @@ func (c Change) direction() int {
 func (c Change) what(t tense) string {
 	name, from, to := c.subject()
 	before, after := FormatAmount(c.Resource, from), FormatAmount(c.Resource, to)
-	if before == after { // They differ by less than people usually care for.
+	if before == after { // Rounding has hidden the difference, so print the exact amounts.
 		before, after = c.Resource.Format(from), c.Resource.Format(to)
 	}
 	if c.isEstimate {
@@ -146,8 +160,9 @@ func (c Change) verb(t tense) string {
 	}
 }
 
-// why returns the cause, or "" if that is unknown. A stored cause can be of a change that went the other way, as when new pods fall back
-// to a size on the way to a target, and it is better to say nothing than the opposite.
+// why returns the cause, or "" if that is unknown or contradicts the change. For example, Tidemark asks to lower 4Gi to 1Gi, the pods get
+// 1Gi, and new pods then fall back to 2Gi. That raise can be stored with the cause of the scale-down, and "raised memory, because it needed
+// less" would be worse than no cause.
 func (c Change) why() string {
 	if wordings[c.Cause.GetCode()].direction == -c.direction() {
 		return ""

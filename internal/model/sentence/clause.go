@@ -19,13 +19,16 @@ import (
 // This file has the words for the causes and obstacles of a change, as in "Raised memory from 1Gi to 2Gi, because it was OOM-killed at
 // 1Gi." The recommender supplies a finding: the code of a reason, with an amount or an end if it has one. Clause turns that into the part
 // after "because" or "but".
+//
+// In these texts, "it" is the service: one container of a workload. An obstacle is what holds a change back. A pin is a size that a person
+// has chosen, and a hold stops all changes. A recommendation's reasons each have a code, and a longer message of their own.
 
 // wording says how a reason reads after "because" or "but". For a code without a wording, the sentence quotes the reason's message.
 type wording struct {
 	plain      string // for when only the code is known, as for old changes
 	withAmount string // has a %s for the amount of the finding
-	withEnd    string // has a %s for its end
-	// quotes says that the message is better than the plain text, as it names a setting or a bound.
+	withEnd    string // has a %s for the time at which the finding ends
+	// quotes says to prefer the reason's own message to the plain text, because the message names a setting or a bound.
 	quotes bool
 	// direction is up or down for a reason that can ask for only one of them.
 	direction int
@@ -103,8 +106,9 @@ var wordings = map[string]wording{
 	reason.RepeatedCrashes: {plain: "it has crashed repeatedly"},
 	reason.Evicted:         {plain: "a node has evicted it for lack of memory"},
 
-	// The reasons below are never quoted. Their messages are for whoever runs Tidemark, and may name things of other tenants. So may the
-	// reason that a person gives for the hold or the undo of a whole fleet.
+	// The reasons below are never quoted, because a sentence is shown to the team that owns the service. Their messages are for whoever
+	// runs Tidemark, and may name workloads of other teams. So may the explanation that a person types when holding or undoing the changes
+	// of all services at once.
 	reason.Hold:             {plain: "all changes are put on hold", withEnd: "all changes are put on hold until %s"},
 	reason.Pinned:           {plain: "it is pinned", withEnd: "it is pinned until %s"},
 	reason.PolicyUncertain:  {plain: "Tidemark cannot tell which policy or settings apply to it"},
@@ -119,7 +123,8 @@ var wordings = map[string]wording{
 	reason.EvaluationFailed: {plain: "its evaluations keep failing"},
 }
 
-// Causes puts the verdicts of a decision into words.
+// Causes puts the verdicts of a decision into words. The verdict of a resource has up to three findings: the cause that calls for a change,
+// the obstacle that holds it back, and the floor, which is a lower bound at which a scale-down stops.
 func Causes(d *recommender.Decision) (causes []*tidemarkv1.Cause) {
 	for _, r := range size.Resources {
 		v := d.Verdicts[r]
@@ -159,18 +164,19 @@ func Clause(r size.Resource, f recommender.Finding) *tidemarkv1.Reason {
 		text = fmt.Sprintf(w.withEnd, recommender.Date(f.End))
 	case f.Amount > 0 && w.quotes: // The message has the amount rounded, and the sentence has it exactly.
 		text = quote(strings.Replace(f.Message, " "+recommender.Amount(r, f.Amount), " "+FormatAmount(r, f.Amount), 1))
-	case recommender.IsBarelySeen(f.Reason): // It has no end, and says how little was seen.
+	case recommender.IsBarelySeen(f.Reason): // Too few runs of the service were measured, and only the message says how few.
 		text = quote(f.Message)
 	case w.quotes || !hasWording:
 		text = cmp.Or(quote(f.Message), w.plain)
 	}
-	if f.Release != "" {
+	if f.Release != "" { // Only one release was short of memory: "it was OOM-killed" becomes "its release 7c9b6 was OOM-killed".
 		text = strings.Replace(text, "it", "its release "+f.Release, 1)
 	}
 	return &tidemarkv1.Reason{Code: f.Code, Message: text}
 }
 
-// clauseOf is like Clause, for a reason of which only the code and perhaps the message are known.
+// clauseOf is like Clause, for a reason of which only the code and perhaps the message are known. Without an amount, the resource that it
+// passes to Clause does not matter.
 func clauseOf(code, message string) *tidemarkv1.Reason {
 	return Clause(size.Replicas, recommender.Finding{Reason: recommender.Reason{Code: code, Message: message}})
 }
@@ -180,8 +186,8 @@ const maxQuoteLength = 300
 
 var units = strings.NewReplacer(" GiB", "Gi", " MiB", "Mi")
 
-// quote returns a message as a part of a sentence. It may have the words of people and of agents, and goes to terminals, so it becomes
-// one line of printable characters.
+// quote returns a message as a part of a sentence. A message may contain text from people and from other programs, and is printed in
+// terminals. So it is reduced to one line of printable characters.
 func quote(message string) string {
 	words := strings.FieldsFunc(message, func(c rune) bool { return c == ' ' || !unicode.IsPrint(c) })
 	text := strings.TrimRight(units.Replace(strings.Join(words, " ")), ". ")

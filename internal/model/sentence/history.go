@@ -13,11 +13,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file makes the sentences for changes of size that have already happened. The tables have only the code of each cause. Its numbers,
-// such as the limit of an OOM kill, come from the recommendation that the change has followed, if that is at hand.
+// This file makes the sentences for changes of size that have already happened. The database stores only the code of each change's cause.
+// The numbers, such as the limit at which a pod was OOM-killed, come from the recommendation that asked for the change, if the caller has
+// it. A revision identifies one version of a recommendation, and a stored size names the revision that it has followed, or 0.
 
-// OfResize returns the sentence for the step from one stored size to the next, or "" if nothing has changed. Followed is the
-// recommendation of after.revision. If that is nil, the sentence names the cause without its numbers.
+// OfResize returns the sentence for the step from one stored size to the next, or "" if nothing has changed. followed is the recommendation
+// with the revision that after names. If it is nil, the sentence names the cause without its numbers.
 func OfResize(before, after *tidemarkv1.SizePoint, followed *tidemarkv1.Recommendation) string {
 	if text := Made(changesBetween(before, after, followed)...); text != "" {
 		return text
@@ -41,7 +42,8 @@ func changesBetween(before, after *tidemarkv1.SizePoint, followed *tidemarkv1.Re
 	return changes
 }
 
-// withStoredCause returns a change with the cause that the tables have for it.
+// withStoredCause returns a change with the cause that is stored for it. Beside the code of a cause, a size may have an origin: the owner
+// has changed the manifest, or new pods have fallen back to an unchanged pod template.
 func withStoredCause(c Change, after *tidemarkv1.SizePoint, followed *tidemarkv1.Recommendation) Change {
 	var code string
 	for _, stored := range after.GetChanges() {
@@ -50,18 +52,22 @@ func withStoredCause(c Change, after *tidemarkv1.SizePoint, followed *tidemarkv1
 		}
 	}
 	hasOrigin := func(origin tidemarkv1.SizeOrigin) bool {
-		return after.GetOrigin() == origin && c.Resource != size.Replicas // Autoscalers change those whatever the origin.
+		return after.GetOrigin() == origin && c.Resource != size.Replicas // Autoscalers change replicas whatever the origin.
 	}
 	switch {
 	case hasOrigin(tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE):
 		c.Cause = &tidemarkv1.Reason{Message: "new pods started with the size in its manifest"}
-	case code == reason.CPUGivenBack && after.GetRevision() == 0: // An agent has done that unasked, so the surge may not be over.
+	// The agent that resizes the pods has taken back extra CPU without a recommendation. The usual words, "the surge is over", may be
+	// wrong.
+	case code == reason.CPUGivenBack && after.GetRevision() == 0:
 		c.Cause = clauseOf(code, "that CPU was only lent")
-	case code == reason.Withdrawn: // It follows no recommendation, so none of their words apply.
+	case code == reason.Withdrawn: // A scale-down was cancelled halfway. No recommendation has asked for the way up.
 		c.Cause = clauseOf(code, "")
 	case code != "":
 		c.Cause = clauseOf(code, "")
-		if asked := model.Adjustment(followed, c.Resource); asked == nil || asked.GetCause() == code { // Each resource may follow another revision.
+		// A size names only one revision, but each of its resources may have followed another. So use the words of followed only if it does
+		// not give another cause for this resource.
+		if asked := model.Adjustment(followed, c.Resource); asked == nil || asked.GetCause() == code {
 			return c.Following(followed)
 		}
 	case hasOrigin(tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER):
@@ -72,9 +78,9 @@ func withStoredCause(c Change, after *tidemarkv1.SizePoint, followed *tidemarkv1
 
 // LastChange returns the latest change in a history that people would ask about, or nil.
 //
-// The words for its cause are in the recommendation that the change has followed, but evaluations do not read old recommendations. So the
-// words come from the published one, which either is that recommendation or has this change as its LastChange already. published is called
-// only if there is a change.
+// The best words for its cause are in the recommendation that asked for the change, but the server does not read old recommendations when
+// it computes a new one. It has only the one that it has last published. Right after the change, that is the one that asked for it. Later,
+// it carries the finished sentence in its own LastChange. published is called only if there is a change.
 func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendation) *tidemarkv1.LastChange {
 	i := len(h.Changes) - 1
 	for i > 0 && !isNotable(&h.Changes[i-1], &h.Changes[i]) {
@@ -93,14 +99,16 @@ func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendat
 		latest = nil // The change has followed another recommendation, and this one may name a later OOM kill.
 	}
 	changes := effective(changesBetween(pointOf(&h.Changes[i-1]), pointOf(change), latest))
-	changes = slices.DeleteFunc(changes, func(c Change) bool { return c.Resource == size.Replicas && c.Cause == nil }) // A job has ended, for example.
+	// Leave out a change of replicas that Tidemark has not caused, as when a job has ended.
+	changes = slices.DeleteFunc(changes, func(c Change) bool { return c.Resource == size.Replicas && c.Cause == nil })
 	if len(changes) == 0 {
 		return nil
 	}
 	return &tidemarkv1.LastChange{ChangeTime: timestamppb.New(change.Time), Sentence: Made(changes...), Code: changes[0].Cause.GetCode()}
 }
 
-// isNotable leaves out the changes that happen all day: those of an autoscaler, and the routine ones.
+// isNotable reports whether people would ask about a change. It is false for the changes that happen all day: replicas that an autoscaler
+// sets, which have no cause, and routine changes, in which a request only follows the usage.
 func isNotable(before, after *recommender.Change) bool {
 	changes := func(r size.Resource) bool {
 		c := Change{Resource: r, From: follow.AmountOf(r, before.Size, before.Limits), To: follow.AmountOf(r, after.Size, after.Limits)}
@@ -116,8 +124,9 @@ func isNotable(before, after *recommender.Change) bool {
 	}
 }
 
+// pointOf converts a change to the message that changesBetween takes.
 func pointOf(c *recommender.Change) *tidemarkv1.SizePoint {
-	const unknown = recommender.AuthorUnknown // A sentence names no author.
+	const unknown = recommender.AuthorUnknown // Any author will do, as a sentence names none.
 	return &tidemarkv1.SizePoint{
 		Size: model.SizeToAPI(c.Size), Limits: model.LimitsToAPI(c.Limits), Origin: model.OriginToAPI(c.Origin), Revision: c.Revision,
 		Changes: model.ResourceChanges(*c, [3]recommender.Author{unknown, unknown, unknown}),

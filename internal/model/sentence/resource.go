@@ -15,7 +15,9 @@ import (
 // it used at most 1Gi, but it is pinned". summary.go makes the service's summary from the most important one.
 //
 // A recommendation has the size that the service should have, and a target, which is the size that agents are asked to apply now. An
-// obstacle is what keeps the service from the recommended size.
+// obstacle is what keeps the service from the recommended size. A service is one container of a workload, and an agent is the component
+// that resizes its pods. A pin is a size that a person has chosen. Each obstacle belongs to a state, such as Waiting if it ends by itself,
+// Blocked if it needs a person, or Limited for a maximum.
 
 // status says what is happening to one resource of a service, or to one of its groups of replicas.
 type status struct {
@@ -30,15 +32,19 @@ type status struct {
 type statusKind int
 
 const (
-	shortAndBlocked statusKind = iota // it is short of the resource, and gets no more
+	shortAndBlocked statusKind = iota // the service is short of the resource, and gets no more
 	underWay                          // the target changes it
 	raiseHeld
 	scaleDownHeld
 	scaleDownEstimated // too little is known to recommend it
-	kept               // a floor, such as for a past OOM kill, or a pin or a minimum keeps its amount
+	kept               // no change is recommended, because a pin, a minimum or a past OOM kill keeps the amount
 )
 
 // statusOf returns the status of a resource. It returns false if the resource simply fits its usage.
+//
+// It looks at three changes from the current size, in this order. A change to the target is under way, unless an agent does not apply it. A
+// change to the recommended size is held back by the obstacle. A change to the provisional size is only an estimate, for a service of which
+// too little is known. Without any of them, the obstacle is what keeps the present amount.
 func statusOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ status, ok bool) {
 	cause := CauseOf(r, resource)
 	target := changeTo(r, resource, r.GetTarget(), r.GetTargetLimits())
@@ -48,6 +54,7 @@ func statusOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ status, o
 	isUrgent := cause.GetUrgent() && !isBriefSurge(r, resource)
 
 	switch obstacle := cause.GetObstacle(); {
+	// The scale-down would need a restart, so only new pods get it.
 	case resource == size.Memory && model.AwaitsRelease(r):
 		return heldBack(target, clauseOf(reason.NextRelease, "")), true
 	case target.direction() != 0:
@@ -63,7 +70,9 @@ func statusOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ status, o
 		clause := fmt.Sprintf("keeps %s, because its HPA adds replicas for more load", describeAmount(resource, target.From.Request))
 		return status{kind: kept, change: target, clause: clause, obstacle: obstacle.GetCode()}, true
 	case recommended.direction() != 0:
-		if obstacle.GetCode() == reason.CoolDown && model.Constraint(r) != "" { // The rest of a change that was cut will be cut again.
+		// An agent has applied only a part of the last change, because of a constraint such as a quota. The rest waits for the cool-down
+		// after that change, but would then meet the same constraint. So the constraint is the real obstacle.
+		if obstacle.GetCode() == reason.CoolDown && model.Constraint(r) != "" {
 			obstacle = agentSays(r, reason.Constrained)
 		}
 		return heldBack(recommended, withInvalidSetting(r, obstacle)).withUrgency(isUrgent), true
@@ -77,8 +86,8 @@ func statusOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ status, o
 	}
 }
 
-// withInvalidSetting adds a remark if the obstacle is the mode off or observe-only, and one of the team's settings is invalid. That setting
-// may be the one that was meant to turn sizing on.
+// withInvalidSetting adds a remark if the obstacle is the mode off or observe-only, and one of the settings that the workload's team has
+// made in annotations is invalid. That setting may be the one that was meant to turn sizing on.
 func withInvalidSetting(r *tidemarkv1.Recommendation, obstacle *tidemarkv1.Reason) *tidemarkv1.Reason {
 	isMode := obstacle.GetCode() == reason.Off || obstacle.GetCode() == reason.ObserveOnly
 	if !isMode || !model.HasReason(r, reason.TeamSettingInvalid) {
@@ -87,13 +96,15 @@ func withInvalidSetting(r *tidemarkv1.Recommendation, obstacle *tidemarkv1.Reaso
 	return &tidemarkv1.Reason{Code: obstacle.GetCode(), Message: obstacle.GetMessage() + ", and a setting is wrong: see the Event InvalidSetting"}
 }
 
-// isBriefSurge reports whether a service only needs temporary CPU for a surge of load, and has not been short of CPU for long. In a fleet
-// that is only observed, most services have such moments, which are worth no warning.
+// isBriefSurge reports whether a service only needs extra CPU for a surge of load, and has not been short of CPU for long. LastingCpu is
+// set only while a recommendation has such CPU. Where Tidemark only observes and never resizes, most services have such moments, which are
+// worth no warning.
 func isBriefSurge(r *tidemarkv1.Recommendation, resource size.Resource) bool {
 	return resource == size.CPU && r.GetLastingCpu() != nil && !model.HasReason(r, reason.CPUShortage)
 }
 
-// waitRank is for sorting. It returns 1 if a scale-down waits for something that ends without anybody's help, and otherwise 0.
+// waitRank sorts the scale-downs that need a person before those that only wait. It returns 1 if a scale-down waits for something that ends
+// without anybody's help, and otherwise 0.
 func (s status) waitRank() int {
 	if s.kind == scaleDownHeld && StateOf(s.obstacle) == Waiting {
 		return 1
@@ -106,6 +117,7 @@ func (s status) needsPerson() bool {
 	return s.kind == scaleDownEstimated && StateOf(s.obstacle) == Blocked
 }
 
+// withUrgency makes a change that is held back the most important status if the service is short of the resource now.
 func (s status) withUrgency(isUrgent bool) status {
 	if isUrgent {
 		s.kind, s.isUrgent = shortAndBlocked, true
@@ -148,6 +160,8 @@ func describeAmount(r size.Resource, amount int64) string {
 func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reason {
 	report := r.GetScalingReport()
 	switch {
+	// The report is no obstacle if it is about another version of the recommendation, is about no change at all (a follow-up), or only
+	// leaves a scale-down to new pods.
 	case report.GetRevision() != r.GetRevision(), report.GetFollowUp(), model.AwaitsRelease(r):
 	case report.GetConstraint() != "":
 		return agentSays(r, reason.Constrained)
@@ -159,7 +173,8 @@ func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reas
 	return firstReason(r, func(code string) bool { return code == reason.NoAgent })
 }
 
-// agentSays quotes the latest report. The Kubernetes agent begins that with the workload, which the reader knows.
+// agentSays quotes the agent's latest report. The Kubernetes agent begins its message with the name of the workload. That is cut off,
+// because the reader of the sentence knows it.
 func agentSays(r *tidemarkv1.Recommendation, code string) *tidemarkv1.Reason {
 	w, message := r.GetWorkload(), model.AsReported(r.GetScalingReport()).GetMessage()
 	message, isFromKubernetes := strings.CutPrefix(message, fmt.Sprintf("%s %s/%s: ", w.GetKind(), w.GetNamespace(), w.GetName()))
@@ -182,11 +197,13 @@ func firstReason(r *tidemarkv1.Recommendation, meets func(code string) bool) *ti
 	return nil
 }
 
-// statusOfGroup returns the status of a group. It returns false if the group has the recommended size.
+// statusOfGroup returns the status of a group: a further set of replicas beside the service's own, with its own size. It returns false if
+// the group has the recommended size, or if no reason says why it does not.
 func statusOfGroup(r *tidemarkv1.Recommendation, g *tidemarkv1.Group) (_ status, ok bool) {
 	current, next := model.SizeFromAPI(g.GetCurrent()), model.SizeFromAPI(g.GetTarget())
 	obstacle := whyNotApplied(r, cmp.Compare(next.Replicas, current.Replicas))
 	if next == current {
+		// No change is under way, but one may be held back. BaseKept is only about the service's own replicas.
 		next = model.SizeFromAPI(g.GetRecommended())
 		obstacle = firstReason(r, func(code string) bool { return reason.IsWait(code) && code != reason.BaseKept })
 		if next == current || obstacle == nil {
@@ -203,6 +220,7 @@ func statusOfGroup(r *tidemarkv1.Recommendation, g *tidemarkv1.Group) (_ status,
 	case next.Replicas < current.Replicas:
 		code = reason.NeedsLessReplicas
 	}
+	// The cause is the reason for this direction, or else a pin or a minimum, or else the policy itself.
 	cause := cmp.Or(firstReason(r, func(other string) bool { return other == code }), firstReason(r, reason.IsOverride), clauseOf(reason.PolicySize, ""))
 	change := Change{Resource: size.Replicas, Cause: cause}
 	if obstacle != nil {

@@ -14,6 +14,11 @@ import (
 // This file sums up a service in one state and one sentence, such as Waiting and "Would lower memory from 4Gi to 2Gi because it used at
 // most 1Gi, but its last change is too recent." resource.go finds the status of each resource, and the most important status usually
 // decides.
+//
+// A service is one container of a workload. A status says whether a change of a resource is under way, or which obstacle holds it back. Its
+// kinds are ordered by importance: a blocked shortage, a change under way, a held raise, a held scale-down, an estimated scale-down, and an
+// amount that is kept. A rescue is an urgent raise, such as after an OOM kill. A pin is a size that a person has chosen. The mode of a
+// resource says whether Tidemark may change it.
 
 // The states of a summary. Programs read them, so they never change.
 const (
@@ -58,6 +63,10 @@ func StateOf(obstacle string) string {
 }
 
 // Summarize says where a service stands. It depends on nothing but the recommendation, with the agent's report in it.
+//
+// The first of these that applies gives the summary: no size was decided, a resource is urgently needed, replicas are down, something
+// explains the present size, and last the most important status. Unless a change is under way, the last two get the state Off or Observing
+// if the modes allow no change.
 func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	if summary := withoutDecision(r); summary != nil {
 		return summary
@@ -65,7 +74,9 @@ func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	all := statuses(r)
 	if len(all) > 0 && all[0].isUrgent { // A rescue, or its obstacle, also explains why replicas are down.
 		summary := ofStatuses(r, all)
-		if summary.GetState() == Observing && stateOfModes(r.GetModes()) == Off { // It has opted out, and is observed only for exports.
+		// A workload that has opted out of resizing is still observed, so that its sizes can be exported to manifests. To its team, it is
+		// off.
+		if summary.GetState() == Observing && stateOfModes(r.GetModes()) == Off {
 			summary.State = Off
 		}
 		return summary
@@ -80,6 +91,7 @@ func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	if summary.GetState() != Resizing {
 		summary.State = cmp.Or(stateOfModes(r.GetModes()), summary.GetState())
 	}
+	// If a few busy pods decide the size of a whole DaemonSet, say so in a second sentence.
 	if few := firstReason(r, isFewBusyPods); few != nil && summary.GetCode() != reason.FewBusyPods {
 		summary.Sentence += " " + finish(few.GetMessage())
 	}
@@ -95,10 +107,11 @@ func Remarks(r *tidemarkv1.Recommendation) (sentences []string) {
 		return nil
 	}
 	for _, s := range statuses(r) {
+		// The first three cases skip a status.
 		switch {
 		case s.kind == underWay && s.change.direction() != 0 && !summary.GetRescueBlocked(): // All resources of a target share one sentence.
 		case s.kind == underWay && summary.GetState() == Blocked: // An agent objects to the target, which a preview does not show.
-		case s.kind == kept && s.obstacle == summary.GetCode():
+		case s.kind == kept && s.obstacle == summary.GetCode(): // The summary names that obstacle already.
 		case !strings.Contains(summary.GetSentence(), finish(s.clause)):
 			sentences = append(sentences, finish(s.clause))
 		}
@@ -121,7 +134,7 @@ func withoutDecision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 		return keepsSize(Failed, clauseOf(reason.EvaluationFailed, ""))
 	case model.HasReason(r, reason.NameCollision):
 		return ofCollision(r)
-	case model.HasReason(r, reason.SizedElsewhere):
+	case model.HasReason(r, reason.SizedElsewhere): // Other services size its pods, as for a DaemonSet with one for each node pool.
 		elsewhere := firstReason(r, func(code string) bool { return code == reason.SizedElsewhere })
 		return newSummary(cmp.Or(stateOfModes(r.GetModes()), Sized), elsewhere.GetCode(), elsewhere.GetMessage())
 	default:
@@ -130,7 +143,7 @@ func withoutDecision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 }
 
 // ofCollision returns the summary for a service that shares its name with another workload, shares its workload with another service, or
-// has pods that differ too much. It does not quote the reason, which may name the workload of another tenant.
+// has pods that differ too much. It does not quote the reason, which may name the workload of another team.
 func ofCollision(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	obstacle := &tidemarkv1.Reason{Code: reason.NameCollision}
 	switch {
@@ -177,7 +190,9 @@ func statuses(r *tidemarkv1.Recommendation) (all []status) {
 func ofStatuses(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 	first := all[0]
 	if i := slices.IndexFunc(all, status.needsPerson); i >= 0 && first.waitRank() > 0 {
-		first = all[i] // The state names the obstacle that will last, also if its scale-down is only an estimate.
+		// The first scale-down only waits, while another needs a person. The state names the obstacle that will last, also if its
+		// scale-down is only an estimate.
+		first = all[i]
 	}
 	if first.kind != underWay {
 		summary := newSummary(StateOf(first.obstacle), first.obstacle, first.clause)
@@ -209,6 +224,8 @@ func ofOutage(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	if why.GetCode() != reason.ChangeNotApplied {
 		return newSummary(Degraded, why.GetCode(), why.GetMessage())
 	}
+	// ChangeNotApplied says that the memory was raised, but one replica has not got the raise. If a hold on all changes or the mode off
+	// keeps the agent from repairing that, the summary names this obstacle.
 	const killed = "a replica is OOM-killed with less memory than the others have"
 	obstacle := firstReason(r, reason.IsHold)
 	if r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF {
@@ -223,7 +240,7 @@ func ofOutage(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 }
 
 // ofSteady returns a summary that explains the present size of a service. It returns nil if a change that is under way or held back matters
-// more.
+// more. all is sorted, so all[0] is the most important status. The explanations are tried from the most specific to the most general.
 func ofSteady(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 	if len(all) > 0 && all[0].kind <= raiseHeld {
 		return nil
@@ -248,7 +265,8 @@ func ofSteady(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 		return &tidemarkv1.Summary{State: Sized, Code: last.GetCode(), Sentence: last.GetSentence()}
 	}
 	if rollback := firstReason(r, func(code string) bool { return code == reason.RolledBack }); rollback != nil && recommendsNothing {
-		return newSummary(Sized, rollback.GetCode(), rollback.GetMessage()) // Only the pods of that release were raised, so no change says it.
+		// Only the pods of the release that was rolled back had more memory, so no stored change of the service tells of it.
+		return newSummary(Sized, rollback.GetCode(), rollback.GetMessage())
 	}
 	if len(all) > 0 && all[0].kind != kept {
 		return nil
@@ -259,7 +277,8 @@ func ofSteady(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 		}
 		return newSummary(Sized, all[0].obstacle, all[0].clause)
 	}
-	if limit := firstReason(r, func(code string) bool { return code == reason.PolicyMaximum }); limit != nil { // That of a group has no Cause.
+	// A further group of replicas may be at its maximum. That has no status, and shows only in the reasons.
+	if limit := firstReason(r, func(code string) bool { return code == reason.PolicyMaximum }); limit != nil {
 		return newSummary(Limited, limit.GetCode(), limit.GetMessage())
 	}
 	if group := firstReason(r, func(code string) bool { return code == reason.IsGroup }); group != nil {
@@ -281,11 +300,12 @@ func ofSteady(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 func explainsSize(r *tidemarkv1.Recommendation, all []status) bool {
 	code := r.GetLastChange().GetCode()
 	if code == "" || stateOfModes(r.GetModes()) != "" {
-		return false // Tidemark has not chosen the size, or no longer answers for it.
+		return false // Tidemark has not chosen the size, or may no longer change it.
 	}
 	// People look right after a rescue or after they have set a minimum. A scale-down that has to wait is then beside the point.
 	isAskedAbout := reason.IsOutOfMemory(code) || reason.IsShortage(code) || reason.IsOverride(code)
-	// A pin or a minimum has made the last change. It explains the size only if it still keeps that size, which the loop finds out.
+	// If a pin or a minimum has made the last change, that explains the size only while it still keeps the size. Assume that it is over,
+	// until the loop finds a resource that it keeps. A revert is the change that ends a pin or a minimum, and needs no such check.
 	isOverrideOver := reason.IsOverride(code) && !reason.IsRevert(code)
 	for _, s := range all {
 		switch state := StateOf(s.obstacle); {
@@ -294,16 +314,16 @@ func explainsSize(r *tidemarkv1.Recommendation, all []status) bool {
 		case s.kind == kept && reason.IsOverride(s.obstacle): // Somebody has set another pin or minimum since.
 			return false
 		case s.kind == kept:
-		case !isAskedAbout:
+		case !isAskedAbout: // A scale-down that is held back matters more than an ordinary last change.
 			return false
-		case s.kind == scaleDownHeld && state == Blocked:
+		case s.kind == scaleDownHeld && state == Blocked: // A person has to act, which matters more than any last change.
 			return false
 		}
 	}
 	return !isOverrideOver
 }
 
-// stateOfModes returns the state of a service of which Tidemark changes neither CPU nor memory, or "".
+// stateOfModes returns Off or Observing if the modes let Tidemark change neither CPU nor memory, and otherwise "".
 func stateOfModes(modes *tidemarkv1.Modes) string {
 	state := Off
 	for _, mode := range []tidemarkv1.Mode{modes.GetCpu(), modes.GetMemory()} {

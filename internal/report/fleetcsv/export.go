@@ -10,8 +10,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Export writes every service that a search finds, each once. It writes nothing before the first page has arrived, and returns
-// the errors of the client as they are.
+// Export writes a CSV row for every service (one container of a workload) that a search finds, each once. It writes nothing before the
+// first page has arrived, so a search that is refused leaves no output. It returns the errors of the client as they are.
 func Export(ctx context.Context, out io.Writer, client tidemarkv1.FleetServiceClient, request *tidemarkv1.SearchServicesRequest) error {
 	var writer *Writer
 	written, pages := map[string]bool{}, 0
@@ -39,7 +39,8 @@ func Export(ctx context.Context, out io.Writer, client tidemarkv1.FleetServiceCl
 	if err := export(request); err != nil || pages == 1 || request.GetOrder() <= tidemarkv1.ServiceOrder_SERVICE_ORDER_NAME {
 		return err
 	}
-	// A service that changed meanwhile may have moved to a page that was already written. Names do not move.
+	// The search took several pages, in an order such as by savings. A service that changed meanwhile may have moved to a page that was
+	// already written, and so have been missed. Go through all pages again in the order of names, which is stable, and add what is missing.
 	byName := proto.CloneOf(request)
 	byName.Order = tidemarkv1.ServiceOrder_SERVICE_ORDER_NAME
 	return export(byName)

@@ -1,4 +1,5 @@
-// Package fleetcsv writes services as CSV for spreadsheets.
+// Package fleetcsv writes services as CSV for spreadsheets. A service is one container of a workload, and its row has its current and
+// recommended size.
 package fleetcsv
 
 import (
@@ -31,7 +32,8 @@ type Writer struct {
 	pastPeriod time.Duration
 }
 
-// NewWriter begins a file with its headings. A currency adds the monthly savings, and a period the columns of PastSavings.
+// NewWriter begins a file with its headings. If currency is not empty, there is a column for the monthly savings. If pastPeriod is not 0,
+// there are columns for what the recommendations would have saved in that period.
 func NewWriter(out io.Writer, currency string, pastPeriod time.Duration) *Writer {
 	w := &Writer{csv: csv.NewWriter(out), currency: currency, pastPeriod: pastPeriod}
 	headings, _ := w.row(nil)
@@ -52,9 +54,10 @@ func (w *Writer) Flush() error {
 	return w.csv.Error()
 }
 
+// row returns the headings together with the cells, so that the two cannot get out of step. s may be nil if only the headings are needed.
 func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	add := func(heading, cell string) { headings, cells = append(headings, heading), append(cells, cell) }
-	r := model.ForSavings(s.GetRecommendation())
+	r := model.ForSavings(s.GetRecommendation()) // without the CPU that is only added for a surge of load
 	freed := savings.TotalsOf(r).Freed()
 	add("service", text(r.GetService()))
 	add("tenant", text(savings.Tenant(r.GetService())))
@@ -83,7 +86,8 @@ func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	}
 	var codes, labels []string
 	for _, why := range r.GetReasons() {
-		if why.GetCode() != reason.NoAgent && !slices.Contains(codes, why.GetCode()) { // An export is the same with and without an agent.
+		// Leave out the reason that no agent is there to apply the size, so that the file is the same with and without one.
+		if why.GetCode() != reason.NoAgent && !slices.Contains(codes, why.GetCode()) {
 			codes = append(codes, why.GetCode())
 		}
 	}
@@ -96,7 +100,7 @@ func (w *Writer) row(s *tidemarkv1.ServiceSummary) (headings, cells []string) {
 	add("reasons", text(strings.Join(codes, " ")))
 	add("policy", text(r.GetPolicy()))
 	add("labels", text(strings.Join(labels, ",")))
-	// Later columns go last, as some scripts count them.
+	// New columns go at the end, because scripts may select columns by their position.
 	add("cpu_limit_cores", amount(r.GetCurrentLimits().GetCpuMillis(), 1000))
 	add("cpu_limit_recommended_cores", amount(r.GetRecommendedLimits().GetCpuMillis(), 1000))
 	add("memory_limit_gib", amount(r.GetCurrentLimits().GetMemoryBytes(), 1<<30))

@@ -11,7 +11,7 @@ import (
 
 // This file has the sentences that warn a reader of what the estimate of node pools cannot see or leaves out.
 
-// Notes are sentences about what a source cannot see, by the name of the cluster.
+// Notes are sentences about what could not be read of a cluster's nodes and pods, by the name of the cluster.
 type Notes map[string][]string
 
 // Add gives a cluster a note, unless it has that already.
@@ -21,7 +21,8 @@ func (n Notes) Add(cluster, note string) {
 	}
 }
 
-// Sentences returns each note once, after the names of the clusters that have it.
+// Sentences returns each note once, after the names of the clusters that have it. The names are left out if one of those clusters has no
+// name.
 func (n Notes) Sentences() (sentences []string) {
 	clusters := map[string][]string{}
 	for _, cluster := range slices.Sorted(maps.Keys(n)) {
@@ -60,7 +61,8 @@ func findCaveats(pools []*pricedPool, sizes Sizes, prices Prices) []string {
 	return slices.Concat(describeUnplaced(nodes, sizes), describeUnrequested(nodes), describeWrongPrices(nodes), describeMissingPrice(nodes, prices))
 }
 
-// describeUnplaced counts the changes whose effect is unknown. They would otherwise seem to save nothing.
+// describeUnplaced warns of the recommended changes whose container is in no pod of these nodes. Their effect on the nodes is unknown, and
+// without the warning they would seem to save nothing. sizes has the change of each service, which is one container of a workload.
 func describeUnplaced(nodes []*pricedNode, sizes Sizes) []string {
 	unplaced := maps.Clone(sizes)
 	maps.DeleteFunc(unplaced, func(_ string, change size.Size) bool { return change == size.Size{} })
@@ -79,7 +81,8 @@ func describeUnplaced(nodes []*pricedNode, sizes Sizes) []string {
 		len(unplaced), changes, slices.Min(slices.Collect(maps.Keys(unplaced))))}
 }
 
-// describeUnrequested counts the pods that are packed as if they used no CPU or no memory. Daemons are not packed.
+// describeUnrequested warns of the pods without a CPU or memory request, which the estimate packs as if they used none. The pods of
+// DaemonSets do not count, because the estimate never moves them.
 func describeUnrequested(nodes []*pricedNode) []string {
 	var pods []*Pod
 	for _, node := range nodes {
@@ -96,6 +99,8 @@ func describeUnrequested(nodes []*pricedNode) []string {
 		"(%d, such as %s in the namespace %s).", len(pods), pods[0].Name, pods[0].Namespace)}
 }
 
+// describeWrongPrices warns of the nodes whose price from OpenCost was rejected as implausible. Such a node has an HourlyCost, but hasPrice
+// is false.
 func describeWrongPrices(nodes []*pricedNode) []string {
 	wrong := slices.DeleteFunc(slices.Clone(nodes), func(n *pricedNode) bool { return n.hasPrice || n.HourlyCost == 0 })
 	if len(wrong) == 0 {
@@ -105,6 +110,7 @@ func describeWrongPrices(nodes []*pricedNode) []string {
 		"Check node_total_hourly_cost.", mostPriceRatio, len(wrong), wrong[0].HourlyCost, wrong[0].Name)}
 }
 
+// describeMissingPrice warns if some nodes are priced from the user's flags, and only one of the two prices was given.
 func describeMissingPrice(nodes []*pricedNode, prices Prices) []string {
 	switch {
 	case !slices.ContainsFunc(nodes, func(n *pricedNode) bool { return !n.hasPrice }):

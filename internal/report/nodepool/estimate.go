@@ -7,10 +7,14 @@ import (
 )
 
 // This file estimates how many nodes each pool would need, and what they would cost. It packs the pods four times: with today's sizes and
-// with the recommended ones, and each on the pool's present types of node and on any usual type. A bin is a node in such a packing, see
-// packing.go. A pinned node is one that no autoscaler can remove, see pin.go.
+// with the recommended ones, and each on the pool's present types of node and on any usual type.
+//
+// In a packing, a node is called a bin and a pod an item. place puts the pods on their present nodes, with today's sizes if its arguments
+// are nil. consolidate then removes nodes or replaces them with cheaper ones. A pinned node is one that no autoscaler can remove, such as
+// for a pod with a local volume. A service is one container of a workload.
 
-// mostCopies is how many further replicas are counted for each present one. It keeps the time in proportion to the input.
+// mostCopies is how many further replicas are counted for each present one. Without that bound, a huge recommended number of replicas would
+// make the packing take very long.
 const mostCopies = 20
 
 // Pool is a pool as it is, and as it could be.
@@ -20,8 +24,8 @@ type Pool struct {
 	Packed, PackedAnyType Outcome
 	// SameTypes and AnyType have the recommended sizes. Their difference from the two above is what those sizes save.
 	SameTypes, AnyType Outcome
-	Binds              Bound // in SameTypes
-	Pinned             int   // nodes
+	Binds              Bound // what keeps SameTypes from having fewer nodes
+	Pinned             int   // the number of pinned nodes
 }
 
 // Outcome is the nodes that a pool would need, and their cost for a month.
@@ -58,7 +62,7 @@ const (
 	ByMemory   Bound = "memory"
 	ByPods     Bound = "pods"     // the limit of pods on a node
 	ByOther    Bound = "other"    // volumes, ephemeral storage and the like
-	ByReplicas Bound = "replicas" // that stay apart
+	ByReplicas Bound = "replicas" // replicas that may not share a node
 	ByZones    Bound = "zones"
 	ByPins     Bound = "pins"
 )
@@ -79,7 +83,8 @@ func Estimate(nodes []Node, sizes Sizes, prices Prices) Report {
 	return report
 }
 
-// estimate packs one pool. reserved is the part of the freed requests that the pods would go on reserving for their init containers.
+// estimate packs one pool. A pod reserves at least the requests of its largest init container, so smaller containers may free less than
+// they give up. reserved is the sum of what is not freed for that reason.
 func (p *pricedPool) estimate(sizes Sizes, copies map[*Pod]int, prices Prices) (pool Pool, reserved Resources) {
 	pool.Usage = p.usage()
 	sameTypes, anyType := p.strategies(prices)
@@ -120,7 +125,8 @@ func (p *pricedPool) strategies(prices Prices) (sameTypes, anyType strategy) {
 	return strategy{types: present, order: emptiestFirst, removesFirst: true}, strategy{types: withUsualTypes(present, prices), order: mostExpensivePerPodFirst}
 }
 
-// countCopies returns how many further pods like each one the recommended replicas add, or -1 for a pod that they remove.
+// countCopies spreads a recommended number of replicas over the present pods. It returns for each pod how many copies of it are added, or
+// -1 if it is removed. For example, 2 pods that should be 5 get 2 and 1 copies.
 func countCopies(nodes []Node, sizes Sizes) map[*Pod]int {
 	type serviceID struct{ cluster, name string }
 	replicas := map[serviceID][]*Pod{}
@@ -160,8 +166,9 @@ func countLeftOut(nodes []Node) (leftOut []LeftOut) {
 	return leftOut
 }
 
-// boundOf returns what keeps a packing from having fewer nodes. That is usually the fullest resource. It is the result of constraintOf if
-// all nodes are pinned, or if the fullest resource alone would need a whole node less.
+// boundOf returns what keeps a packing from having fewer nodes. That is usually the fullest resource. But if all nodes are pinned, it is
+// the pins. And if even the fullest resource has a whole node to spare, it is the zones or the replicas that stay apart, provided that
+// these need all the nodes.
 func boundOf(bins []*bin) Bound {
 	if len(bins) == 0 {
 		return ""
@@ -175,6 +182,7 @@ func boundOf(bins []*bin) Bound {
 	if constraint := constraintOf(bins); constraint == ByPins || (hasSpareNode && constraint != "") {
 		return constraint
 	}
+	// share is the largest of these ratios, so it equals one of them exactly.
 	switch share {
 	case used.gib() / room.gib():
 		return ByMemory
@@ -187,7 +195,9 @@ func boundOf(bins []*bin) Bound {
 	}
 }
 
-// constraintOf returns what would need all the bins even if the pods requested nothing, or "".
+// constraintOf returns what would need all the bins even if the pods requested nothing, or "". Each pinned node needs a bin, and so does
+// each zone that a pod may not leave, and each replica of a workload whose replicas may not share a node. Such replicas have the same
+// item.apart.
 func constraintOf(bins []*bin) Bound {
 	replicas, zones := map[int]int{}, map[string]bool{}
 	var pinned, mostApart int

@@ -1,6 +1,6 @@
 // Package nodepool estimates what node pools would cost if their pods had the recommended sizes. It does no I/O.
 //
-// A bill falls only when a node goes, so the price of the requests that are freed says little about it. A source describes each
+// A bill falls only when a node goes, so the price of the requests that are freed says little about it. A source of data describes each
 // [Node] with its pods, and names its pool with [Traits.Pool]. [Estimate] then packs the pods of each pool into as few nodes as it
 // can, once with today's sizes and once with the recommended ones. [Measure] only adds up what there is.
 package nodepool
@@ -57,16 +57,16 @@ func (r Resources) atLeast(other Resources) Resources {
 type Node struct {
 	Cluster, Name string
 	Pool          string    // from Traits.Pool
-	LeftOut       Exclusion // from Traits.Exclusion
+	LeftOut       Exclusion // why the node is in no estimate, such as for its GPU; usually empty
 	Zone          string    // from Traits.Zone
-	Class         string    // from Traits.Class; pods move only between nodes that have the same
+	Class         string    // its architecture, taints and the like; pods move only between nodes of the same class
 
 	Capacity    Resources // what is paid for
 	Allocatable Resources // what pods can request
 	MaxPods     int64     // 0 if it is unknown
 	HourlyCost  float64   // OpenCost's price, or 0
 
-	Pin  Pin // of the node itself, from NodePin
+	Pin  Pin // the annotation of the node that keeps an autoscaler from removing it, if any
 	Pods []Pod
 }
 
@@ -81,7 +81,7 @@ type Pod struct {
 	StaysApart bool
 	// StaysInZone is set if the pod cannot leave its zone, such as for a volume.
 	StaysInZone bool
-	Pin         Pin
+	Pin         Pin // why the pod keeps an autoscaler from removing its node, if it does
 
 	// Containers has the init containers first, in the order in which they start.
 	Containers []Container
@@ -107,8 +107,8 @@ func OtherPermille(volumes int, requests, allocatable map[string]float64) int64 
 
 // Container is a container of a pod.
 type Container struct {
-	// Service is the service whose size the container would get. It is empty if Tidemark does not size the container. An init
-	// container that runs once keeps its requests in any case, as it does in a pod that is resized in place.
+	// Service is the name under which Tidemark sizes the container, and its key in Sizes. It is empty if Tidemark does not size the
+	// container. An init container that runs once keeps its requests in any case, as it does in a pod that is resized in place.
 	Service  string
 	Kind     ContainerKind
 	Requests Resources
@@ -124,10 +124,14 @@ const (
 	Sidecar               // an init container that keeps running
 )
 
-// Sizes are the recommended sizes by service. An amount of 0 stays as it is, also that of replicas.
+// Sizes are the recommended requests and replicas, by Container.Service. An amount of 0 means that the present one stays.
 type Sizes map[string]size.Size
 
-// requests returns what the scheduler would reserve for the pod, and how much of that only an init container asks for.
+// requests returns what the scheduler would reserve for the pod, and how much of that only an init container asks for. With nil sizes, it
+// uses today's requests.
+//
+// As in Kubernetes, a pod needs the larger of two amounts: the sum of the containers that keep running, and the most that it needs while it
+// starts, which is an init container plus the sidecars before it. Requests of the pod as a whole replace both.
 func (p *Pod) requests(sizes Sizes) (reserved, forInit Resources) {
 	var running, sidecars, starting Resources
 	for _, c := range p.Containers {
@@ -142,9 +146,9 @@ func (p *Pod) requests(sizes Sizes) (reserved, forInit Resources) {
 			sidecars = sidecars.plus(requests)
 		}
 	}
-	own := p.Requests.bounded()
-	reserved = own.or(running.atLeast(starting))
-	return reserved.plus(p.Overhead.bounded()).bounded(), reserved.minus(own.or(running))
+	podLevel := p.Requests.bounded()
+	reserved = podLevel.or(running.atLeast(starting))
+	return reserved.plus(p.Overhead.bounded()).bounded(), reserved.minus(podLevel.or(running))
 }
 
 // load returns what the pod takes of its node.
@@ -197,7 +201,8 @@ func GuessApart(nodes []Node) {
 }
 
 // GuessSpread sets StaysInZone for the replicas of a workload that is spread evenly over several zones today. It is for a source that
-// cannot see topology spread constraints. A wrong guess costs at most about one node in each zone, and promises too little.
+// cannot see topology spread constraints. A wrong guess adds at most about one node in each zone to the estimate, so it errs towards
+// smaller savings.
 func GuessSpread(nodes []Node) {
 	replicas := map[workloadID]map[string][]*Pod{} // by zone
 	for _, node := range nodes {

@@ -12,10 +12,11 @@ import (
 const (
 	// defaultMaxPods is the kubelet's default.
 	defaultMaxPods = 110
-	mostMaxPods    = 1 << 20
+	mostMaxPods    = 1 << 20 // bounds a limit of pods that is absurd
 	// mostTypes bounds the present types that are tried as replacements. No cloud has as many shapes.
 	mostTypes = 200
-	// wholeNode is a node's room for what OtherPermille counts.
+	// wholeNode is a whole node in thousandths. That is the unit for everything that a pod takes besides CPU and memory, such as attached
+	// volumes and ephemeral storage.
 	wholeNode = 1000
 )
 
@@ -31,7 +32,7 @@ var (
 type load struct {
 	Resources
 	pods          int64
-	otherPermille int64
+	otherPermille int64 // volumes, ephemeral storage and the like, in thousandths of a node
 }
 
 func (l load) plus(other load) load {
@@ -66,7 +67,9 @@ func typeOf(node *Node, prices Prices) nodeType {
 	if maxPods <= 0 {
 		maxPods = max(defaultMaxPods, int64(len(node.Pods)))
 	}
-	var other int64 // The pods may take different resources, so they fit although their parts add up to more than the node.
+	// OtherPermille merges several resources into one number. If one pod takes 60 % of the volumes and another 60 % of the storage, both
+	// fit, although their sum is 120 %. So the node's room is at least the sum of its present pods.
+	var other int64
 	for _, pod := range node.Pods {
 		other += pod.OtherPermille
 	}
@@ -74,8 +77,8 @@ func typeOf(node *Node, prices Prices) nodeType {
 	return nodeType{capacity: capacity, room: load{node.Allocatable.bounded(), maxPods, max(other, wholeNode)}, weight: prices.weight(capacity)}
 }
 
-// enlargedFor returns the type itself if it holds a load. Otherwise it returns one that has just that room, at the price of a machine
-// of two, four or more times the size.
+// enlargedFor returns the type unchanged if the load fits into it. Otherwise it returns a type with just enough room for the load, at the
+// price of the next machine that is two, four or more times as large.
 func (t nodeType) enlargedFor(need load) nodeType {
 	if need.fitsIn(t.room) {
 		return t
@@ -104,9 +107,10 @@ func (p *pricedPool) presentTypes() (types []nodeType) {
 
 // withUsualTypes adds the usual shapes to a pool's present types, up to the cores of the largest present type.
 //
-// What such a machine could hold is unknown, so it is derived from the first present type that has at least as many cores. The system
-// reserves as much as on that type, but at most a quarter, which is about the most that clouds reserve of a small machine. A machine with
-// fewer cores gets the lower of that type's limit of pods and the usual limit, and a proportional share of that type's other resources.
+// How much of such a machine is allocatable is unknown, so it is derived from a model: the cheapest present type with at least as many
+// cores. The system reserves as much CPU and memory as on the model, but at most a quarter, which is about the most that clouds reserve of
+// a small machine. A machine with fewer cores than the model holds no more pods than the model or than usualMaxPods, and has a share of the
+// model's other resources in proportion to its cores.
 func withUsualTypes(present []nodeType, prices Prices) []nodeType {
 	types := slices.Clone(present)
 	for _, cores := range usualCores {

@@ -24,10 +24,10 @@ const (
 // item is a pod that is no daemon.
 type item struct {
 	load
-	share float64 // of its present node
-	apart int     // the same for replicas that stay apart, and otherwise 0
+	share float64 // the largest part that it takes of any resource of its present node
+	apart int     // identifies its workload if the replicas may not share a node, and is otherwise 0
 	zone  string  // that it has to stay in, if any
-	class string  // of its present node
+	class string  // the architecture, taints and the like of its present node; it moves only to nodes with the same
 }
 
 func largestFirst(a, b *item) int { return cmp.Compare(b.share, a.share) }
@@ -36,23 +36,25 @@ func largestFirst(a, b *item) int { return cmp.Compare(b.share, a.share) }
 type bin struct {
 	free     load
 	nodeType nodeType
-	origin   *pricedNode // which gives it its zone, its class and its level of prices
-	isPinned bool
+	origin   *pricedNode // the real node that it stands for or is modelled on, with its zone, class and price
+	isPinned bool        // no autoscaler can remove the node, such as for a pod with a local volume
 	daemons  load
 	items    []*item
-	hasApart map[int]bool
+	hasApart map[int]bool // the values of item.apart among its items
 }
 
 func newBin(origin *pricedNode, t nodeType, daemons load) *bin {
 	return &bin{origin: origin, nodeType: t, daemons: daemons, free: t.room.minus(daemons), hasApart: map[int]bool{}}
 }
 
-// cost scales the cost of the node that the bin replaces, so that no saving comes from trading an on-demand node for a spot node.
+// cost returns the monthly cost of the bin. A type has only a weight, which is its price in relation to other types. The cost of the real
+// node is scaled by that weight, so that no saving comes from trading an on-demand node for a spot node.
 func (b *bin) cost() float64 { return b.origin.cost * (b.nodeType.weight / b.origin.nodeType.weight) }
 
 func (b *bin) used() load { return b.nodeType.room.minus(b.free) }
 
-// fullness is above 1 for a pinned bin, which is sure to stay.
+// fullness returns the used share of the bin's fullest resource. A pinned bin is sure to stay, so it counts as fuller than any other, and
+// is the first to get the pods of other bins.
 func (b *bin) fullness() float64 {
 	if b.isPinned {
 		return 2
@@ -93,7 +95,8 @@ func firstFit(bins []*bin, it *item) *bin {
 	return nil
 }
 
-// place gives the pods of a pool their sizes and leaves them on their nodes. Those that no longer fit there get new nodes.
+// place gives the pods of a pool their sizes and leaves them on their nodes. Those that no longer fit there get new nodes. copies says how
+// many replicas to add for each pod, or -1 to remove the pod. To bound the time, only the last groupSize new nodes are searched for room.
 func (p *pricedPool) place(sizes Sizes, copies map[*Pod]int) []*bin {
 	var present, added []*bin
 	apartIDs := map[workloadID]int{}
@@ -144,7 +147,7 @@ func (n *pricedNode) loads(sizes Sizes, copies map[*Pod]int, apartIDs map[worklo
 
 // strategy is how an autoscaler goes about a pool.
 type strategy struct {
-	types []nodeType          // that may replace a node, sorted by their weight
+	types []nodeType          // that may replace a node, the cheapest first
 	order func(a, b *bin) int // in which the nodes are tried
 	// removesFirst tries to remove every node before any is replaced, since smaller replacements take away the room that removals need.
 	removesFirst bool
@@ -168,6 +171,7 @@ func (s strategy) consolidate(bins []*bin) (remaining []*bin) {
 	}
 	for _, group := range groups {
 		if s.removesFirst {
+			// A strategy without types can only remove nodes.
 			group, _ = strategy{order: s.order}.consolidateOnce(group)
 		}
 		for range mostRounds {
@@ -216,11 +220,12 @@ func (b *bin) drain(others []*bin, types []nodeType) *bin {
 			continue
 		}
 		rest, need = append(rest, it), need.plus(it.load)
+		// Skip the types that are too small for the rest. types[0] is then the cheapest that holds it.
 		for len(types) > 0 && !need.fitsIn(types[0].room) {
 			types = types[1:]
 		}
 		if len(types) == 0 || types[0].weight > cheaperShare*b.nodeType.weight {
-			for _, target := range targets {
+			for _, target := range targets { // Undo the moves.
 				target.removeLast()
 			}
 			return b

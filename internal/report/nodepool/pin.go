@@ -7,12 +7,13 @@ import (
 )
 
 // This file finds the nodes that no autoscaler can remove, however small their pods become, and says what to do about them. Such a node is
-// called pinned. That has nothing to do with the pin by which a person sets the size of a service.
+// called pinned. That has nothing to do with the pin by which a person sets the size of a container.
 
 // Pin is why a node autoscaler cannot remove a node. It is empty for most pods and nodes.
 type Pin string
 
-// The pins. Sources find Budget, LocalVolume, NodeSelector and NoOwner themselves.
+// The pins. NodePin and PodPin find the first three in annotations. The code that reads the cluster sets Budget, LocalVolume, NodeSelector
+// and NoOwner itself.
 const (
 	DoNotDisrupt      Pin = "do-not-disrupt"
 	NotSafeToEvict    Pin = "not-safe-to-evict"
@@ -21,14 +22,15 @@ const (
 	LocalVolume       Pin = "local-volume"
 	NodeSelector      Pin = "node-selector"
 	NoOwner           Pin = "no-owner"
-	// InitContainer is only in a Report. Such a pod can move, but takes its unused room along.
+	// InitContainer keeps no node, and appears only in a Report. It marks a pod that reserves much more for an init container than its
+	// running containers need. Such a pod can move, but wastes that room on any node.
 	InitContainer Pin = "init-container"
 )
 
 const (
 	// mostPins is how many pinned nodes a report names.
 	mostPins = 5
-	// notableInitShare is the part of a node from which the room of an init container is named.
+	// notableInitShare is how much of a node an init container has to keep reserved before a report names its pod.
 	notableInitShare = 0.1
 )
 
@@ -139,16 +141,16 @@ func mostExpensivePins(pools []*pricedPool, sizes Sizes) []PinnedNode {
 	slices.SortStableFunc(nodes, func(a, b *pricedNode) int {
 		return cmp.Or(cmp.Compare(b.cost, a.cost), cmp.Compare(b.nodeType.weight, a.nodeType.weight))
 	})
-	var pinned, reserved []PinnedNode
+	var pinned, withLargeInit []PinnedNode
 	for _, node := range nodes {
 		found := PinnedNode{Cluster: node.Cluster, Pool: node.Pool, Node: node.Name, Cost: node.cost}
 		found.Pin, found.Pod = node.findPin(sizes)
 		if found.Pin == InitContainer {
-			reserved = append(reserved, found)
+			withLargeInit = append(withLargeInit, found)
 		} else if found.Pin != "" {
 			pinned = append(pinned, found)
 		}
 	}
-	pinned = append(pinned, reserved...)
+	pinned = append(pinned, withLargeInit...)
 	return pinned[:min(len(pinned), mostPins)]
 }

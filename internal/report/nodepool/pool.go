@@ -40,12 +40,13 @@ type pricedPool struct {
 	nodes         []*pricedNode
 }
 
+// pricedNode is a node with what the estimate derives from it.
 type pricedNode struct {
 	*Node
-	nodeType nodeType
-	cost     float64 // of a month
+	nodeType nodeType // its capacity and its room for pods
+	cost     float64  // of a month
 	pods     []*Pod
-	hasPrice bool // its HourlyCost counts
+	hasPrice bool // its HourlyCost from OpenCost is known and plausible
 }
 
 func nodesOf(pools []*pricedPool) (nodes []*pricedNode) {
@@ -55,12 +56,15 @@ func nodesOf(pools []*pricedPool) (nodes []*pricedNode) {
 	return nodes
 }
 
+// exclusion returns why the node is left out of the estimate, or "". Beside the nodes that are marked, such as those with a GPU, it leaves
+// out those whose amounts are missing or contradict each other.
 func (n *Node) exclusion() Exclusion {
 	if min(n.Capacity.CPUMillis, n.Capacity.MemoryBytes, n.Allocatable.CPUMillis, n.Allocatable.MemoryBytes) <= 0 {
 		return cmp.Or(n.LeftOut, Unknown)
 	}
 	if n.Allocatable.atMost(n.Capacity) != n.Allocatable {
-		return cmp.Or(n.LeftOut, Unknown) // One of the two is wrong, and room that does not exist would look idle.
+		// More is allocatable than the node has. One of the two amounts is wrong, and room that does not exist would look idle.
+		return cmp.Or(n.LeftOut, Unknown)
 	}
 	return n.LeftOut
 }
@@ -86,6 +90,7 @@ func groupByPool(nodes []Node, prices Prices) []*pricedPool {
 	sorted := slices.SortedFunc(maps.Values(pools), func(a, b *pricedPool) int {
 		return cmp.Or(cmp.Compare(a.cluster, b.cluster), cmp.Compare(a.name, b.name))
 	})
+	// A price is plausible in comparison with the nodes of all pools, so this comes before the costs of any pool.
 	acceptPrices(nodesOf(sorted), prices)
 	for _, pool := range sorted {
 		slices.SortFunc(pool.nodes, func(a, b *pricedNode) int { return cmp.Compare(a.Name, b.Name) })

@@ -17,7 +17,8 @@ type Prices struct{ Core, GiB float64 }
 
 func (p Prices) cost(r Resources) float64 { return p.Core*r.cores() + p.GiB*r.gib() }
 
-// weight compares types of node. Unless both prices are given, a core counts as much as 8 GiB, which is about what they cost.
+// weight returns a relative price by which types of node are compared. If both prices are given, that is the cost itself. Otherwise a core
+// counts as much as 8 GiB, which is about what they cost.
 func (p Prices) weight(r Resources) float64 {
 	if p.Core <= 0 || p.GiB <= 0 {
 		return Prices{Core: 8, GiB: 1}.cost(r)
@@ -25,8 +26,9 @@ func (p Prices) weight(r Resources) float64 {
 	return p.cost(r)
 }
 
-// acceptPrices sets hasPrice for the nodes whose own price does not contradict the others. The usual price is the user's, or else the
-// median of all nodes. One wrong price can outweigh the whole cluster.
+// acceptPrices sets hasPrice for the nodes whose own price is plausible, because one wrong price can outweigh the whole cluster. It
+// compares the rate of each node, which is its monthly price divided by its weight, with the usual rate. That follows from the user's
+// prices, or else is the median of all nodes.
 func acceptPrices(nodes []*pricedNode, prices Prices) {
 	rateOf := func(n *pricedNode) float64 { return n.HourlyCost * HoursPerMonth / n.nodeType.weight }
 	var rates []float64
@@ -41,7 +43,7 @@ func acceptPrices(nodes []*pricedNode, prices Prices) {
 	slices.Sort(rates)
 	usual := rates[(len(rates)-1)/2]
 	if prices.Core > 0 && prices.GiB > 0 {
-		usual = 1 // A weight is then the cost.
+		usual = 1 // The weight of a node is then its cost at the user's prices.
 	}
 	for _, node := range nodes {
 		node.hasPrice = rateOf(node) >= usual/mostPriceRatio && rateOf(node) <= usual*mostPriceRatio

@@ -10,12 +10,14 @@ import (
 	"golang.org/x/text/message"
 )
 
-// Report is the estimate for all pools.
+// Report is the estimate of what all node pools would cost with the recommended sizes. Each pool has its present nodes and cost, and four
+// outcomes of packing its pods into as few nodes as possible. Packed has today's sizes, and SameTypes the recommended ones, both on the
+// present types of node. PackedAnyType and AnyType are the same with a free choice of types.
 type Report struct {
 	Pools   []Pool // the most expensive first
 	LeftOut []LeftOut
-	Pins    []PinnedNode // a few, the most expensive first
-	// Reserved is what the sizes take from containers, but init containers keep reserved.
+	Pins    []PinnedNode // a few of the nodes that no autoscaler can remove, the most expensive first
+	// Reserved is the part of the lowered requests that is not freed, because the pods still reserve it for their init containers.
 	Reserved Resources
 	// Caveats say in sentences what the figures leave out.
 	Caveats []string
@@ -40,7 +42,7 @@ func (r Report) Total() (total Pool) {
 	return total
 }
 
-// Summary describes the estimate without the pins. A report begins with its first paragraph. The currency is empty without prices.
+// Summary describes the estimate, apart from Pins. A report begins with its first paragraph. The currency is empty without prices.
 func (r Report) Summary(currency string) (paragraphs []string) {
 	total := r.Total()
 	if currency != "" && total.Cost > 0 {
@@ -99,7 +101,7 @@ func describeEffect(saved float64) string {
 	}
 }
 
-// isNotable reports whether an amount is above 0 by more than the error of a sum.
+// isNotable reports whether an amount of money rounds to at least a cent. Less may be only the rounding error of a sum.
 func isNotable(cost float64) bool { return cost >= 0.005 }
 
 // FormatCost returns an amount of money as "1,680". Only an amount below 10 has cents.

@@ -13,7 +13,7 @@ import (
 
 // This file divides the requests of services into three parts: what they use, what the recommended sizes would free, and what stays idle.
 // It divides the idle part further by the cause that keeps it, such as a page cache. A group here is the services of one namespace, or
-// those with one value of a label.
+// those with one value of a label. A service is one container of a workload.
 
 // maxGroups is how many groups a breakdown lists. The smaller ones count together as otherGroups.
 const maxGroups, otherGroups = 1000, "(others)"
@@ -21,10 +21,10 @@ const maxGroups, otherGroups = 1000, "(others)"
 // Account is what a breakdown needs to know of a service. Its amounts are those of all replicas.
 type Account struct {
 	Service, Group string
-	Totals         Totals
-	Used           Amount
+	Totals         Totals // its requests, now and as recommended
+	Used           Amount // on average
 	HasUsage       bool
-	Kept           []Kept // see KeptBy
+	Kept           []Kept // the causes of its idle requests, each with the most that it can account for
 }
 
 // sum adds up services.
@@ -40,8 +40,11 @@ func (s *sum) add(other sum) {
 	s.freed, s.notFreed = s.freed.Plus(other.freed), s.notFreed.Plus(other.notFreed)
 }
 
-// split divides the requests of a service, and says what keeps those that are neither used nor freed. Usage counts only as far as the
-// requests that stay cover it. Each cause appears once.
+// split divides the requests of a service into used, freed and idle ones, and then divides the idle ones among their causes. Usage counts
+// only as far as the requests that stay cover it.
+//
+// The causes take their amounts in turn, until nothing is left. First comes what init containers keep reserved, then the account's own
+// causes, and last the ordinary headroom above the usage. Codes with the same remedy are merged, so that each cause appears once.
 func (a *Account) split() (s sum, parts []Kept) {
 	s = sum{services: 1, requested: a.Totals.Current, freed: a.Totals.Freed()}
 	staying := s.requested.minus(s.freed)
@@ -54,6 +57,7 @@ func (a *Account) split() (s sum, parts []Kept) {
 	}
 	left := s.notFreed
 	for _, part := range slices.Concat([]Kept{{Code: reason.InitFollows, Amount: a.Totals.Reserved}}, a.Kept, []Kept{rest}) {
+		// The first code of a cause stands for all codes with the same remedy.
 		part.Code, part.Amount = causeOf(part.Code).codes[0], part.Amount.atMost(left)
 		left = left.minus(part.Amount)
 		if i := slices.IndexFunc(parts, func(other Kept) bool { return other.Code == part.Code }); i >= 0 {
@@ -66,7 +70,7 @@ func (a *Account) split() (s sum, parts []Kept) {
 	return s, parts
 }
 
-// nextStep returns the service's own next step for a cause, or "" if it has none.
+// nextStep returns the advice on freeing a cause's requests that is specific to this service, or "" if the general advice applies.
 func (a *Account) nextStep(code string) string {
 	for _, kept := range a.Kept {
 		if kept.Code == code && kept.NextStep != "" {
@@ -80,8 +84,8 @@ func (a *Account) nextStep(code string) string {
 type causeSum struct {
 	amount   Amount
 	services int32
-	service  string // of which it keeps most
-	largest  Kept
+	service  string // the service of which it keeps most
+	largest  Kept   // what it keeps of that service
 }
 
 // Breakdown divides the requests of services into what they use, what the recommended sizes free, and what stays idle.
@@ -112,6 +116,7 @@ func (b *Breakdown) Add(a *Account) {
 		}
 		c := b.causes[part.Code]
 		c.amount, c.services = c.amount.Plus(part.Amount), c.services+1
+		// Of services with equal amounts, the first by name wins, so that the order of the calls does not matter.
 		if cmp.Or(b.compare(part.Amount, c.largest.Amount), cmp.Compare(c.service, a.Service)) > 0 {
 			c.service, c.largest = a.Service, part
 		}
@@ -161,7 +166,7 @@ func (b *Breakdown) encodeAmount(a Amount) *tidemarkv1.PricedResources {
 	return &tidemarkv1.PricedResources{CpuCores: a.Cores(), MemoryGib: a.GiB(), MonthlyWorth: b.prices.Cost(a)}
 }
 
-// sentence does not speak of a saving, because the bill falls only when a node goes.
+// sentence compares the requests with the recommended ones. It does not speak of a saving, because the bill falls only when a node goes.
 func (b *Breakdown) sentence() string {
 	now, then := b.all.requested, b.all.requested.minus(b.all.freed)
 	if b.currency == "" {

@@ -13,7 +13,8 @@ import (
 )
 
 // Even with the recommended size, a service requests more than it uses on average. This file finds the causes that keep those idle
-// requests, such as a configured heap or a past OOM kill, and has the next step that a report suggests for each cause.
+// requests, such as a configured heap or a past OOM kill, and has the next step that a report suggests for each cause. A service is one
+// container of a workload, and the rule of its policy is the formula that turns its usage into a size.
 
 // headroom is the code for what a rule leaves above the mean usage.
 const headroom = "HEADROOM"
@@ -22,13 +23,17 @@ const ignoreCache = "If the service does not need its cache, write `page_cache: 
 
 // Kept is what one cause keeps of the requests of all replicas of a service, at most.
 type Kept struct {
-	Code     string // of a reason, or the kind of some advice
+	Code     string // the code of a reason, or the kind of a piece of advice
 	Amount   Amount
-	NextStep string // if the service has a better one than its cause
+	NextStep string // replaces the cause's general next step for this service, unless it is empty
 }
 
 // KeptBy returns the causes that keep the requests of a service above its usage, in the order in which they would have to be removed to
 // free anything. The totals are those of its recommendation.
+//
+// First come the obstacles that forbid a recommended scale-down. Then comes the advice on what the owner could change, such as a smaller
+// heap. Then come the floors, which are lower bounds such as for a past OOM kill, the highest first. The amounts may add up to more than is
+// idle, and the caller cuts them off there.
 func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept []Kept) {
 	resources := []size.Resource{size.CPU, size.Memory}
 	for _, r := range resources {
@@ -43,7 +48,9 @@ func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept
 	}
 	for _, r := range resources {
 		all, counted := totals.Recommended.get(r), advised.get(r)
-		for _, surplus := range d.Surplus(r) { // What advice would free is counted already, and comes off the first parts.
+		// Each surplus is the part of one replica's request that one floor keeps, and is scaled here to all replicas. What advice would
+		// free is listed already, so it is subtracted from the first floors.
+		for _, surplus := range d.Surplus(r) {
 			amount := all * float64(surplus.Amount) / float64(d.Recommended.Get(r))
 			if amount > counted {
 				kept = append(kept, Kept{Code: surplus.Code, Amount: amountOf(r, amount-counted)})
@@ -60,7 +67,9 @@ func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept
 // stepsFor returns the next steps that replace the usual ones, because the policy has already chosen a rule or a probe of the page cache.
 // The entries have no amount.
 func stepsFor(p *recommender.Policy) (steps []Kept) {
-	if profile := policy.ProfileOf(p.Rule); profile != "balanced" && profile != "stable" { // Other rules may leave less than lean does.
+	// The usual step suggests the rule lean. That is sure to help only in place of balanced or stable, as other rules may leave less
+	// headroom than lean does.
+	if profile := policy.ProfileOf(p.Rule); profile != "balanced" && profile != "stable" {
 		steps = append(steps, Kept{Code: headroom, NextStep: "Most of this is needed. The `rule` that the policy has chosen sets the headroom."})
 	}
 	if p.PageCache == recommender.PageCacheProbe {

@@ -15,9 +15,10 @@ import (
 )
 
 // This file looks back over a period, and computes what would have been saved if each recommendation had been followed at once, and how
-// long the changes that were made had been waiting.
+// long the changes that were made had been waiting. A service is one container of a workload.
 
-const maxNamed = 1000 // services that a query names; for more, it reads all rows
+// maxNamed is how many services a query lists by name. For more, it gets no names, and reads the rows of all services.
+const maxNamed = 1000
 
 // History is what ClickHouse knows of the past of services.
 type History interface {
@@ -46,7 +47,9 @@ func Read(
 	if err != nil {
 		return nil, 0, err
 	}
-	begin := now // there may have been no recommendations yet when the period began
+	// The time covered begins with the earliest recommendation of any service, but not before the period. Services that still wait for
+	// their first recommendation do not count.
+	begin := now
 	for _, recommendation := range recommendations {
 		first := since
 		if earlier := past[recommendation.GetService()]; len(earlier) > 0 && earlier[0].Time.After(since) {
@@ -57,6 +60,7 @@ func Read(
 		}
 	}
 	for _, recommendation := range recommendations {
+		// Take the sizes as savings count them: without CPU for a surge of load, and as the weekly mean if they vary with the hour.
 		recommendation = withNeededMemory(withMeans(model.ForSavings(recommendation)))
 		service := recommendation.GetService()
 		peak, earlier := peaks[service], past[service]
@@ -76,7 +80,9 @@ func Read(
 	return services, now.Sub(begin), nil
 }
 
-// withNeededMemory returns a recommendation with the memory that Sizes and Estimate count, for a message that has no reasons.
+// withNeededMemory handles a service that has more memory than its policy's maximum, and needs it. The maximum is recommended, but that
+// memory is never taken away, so it is no saving. Clients would normally learn this from the reason MemoryNeeded, but a ServiceSavings has
+// no reasons. So the result recommends the current memory instead.
 func withNeededMemory(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if !model.HasReason(r, reason.MemoryNeeded) {
 		return r
@@ -108,6 +114,8 @@ func compare(past []model.Past, since, now time.Time) *tidemarkv1.PastSavings {
 		if !end.After(begin) || recommendation.Recommended.Replicas == 0 {
 			continue
 		}
+		// Each recommendation counts with its share of the time. fill replaces the amounts for which nothing was recommended with the
+		// current ones.
 		share := float64(end.Sub(begin)) / float64(now.Sub(since))
 		difference := NewTotals(recommendation.Current, fill(recommendation.Recommended, recommendation.Current), 0).Saved()
 		cpu, memory := share*difference.CPUMillis, share*difference.MemoryBytes
@@ -118,9 +126,10 @@ func compare(past []model.Past, since, now time.Time) *tidemarkv1.PastSavings {
 	return &tidemarkv1.PastSavings{Saved: saved.ToAPI(), Added: added.ToAPI(), Changes: changes, Delay: durationpb.New(delay)}
 }
 
-// delays counts the changes that had been recommended when they were made, and adds up for how long.
+// delays counts the changes of size that went in the direction that was recommended at the time. It also adds up how long each had been
+// recommended before it was made. A change of several resources counts once, with the longest wait.
 func delays(past []model.Past) (changes int32, total time.Duration) {
-	var asked [len(size.Resources)]time.Time // since when more of a resource is recommended, or less
+	var asked [len(size.Resources)]time.Time // by resource: since when the present direction has been recommended
 	for r := range asked {
 		asked[r] = past[0].Time
 	}

@@ -1,4 +1,5 @@
-// Package savings compares requests with recommendations, the same way for the API, the command line and CSV files.
+// Package savings compares requests with recommendations, the same way for the API, the command line and CSV files. A service is one
+// container of a workload, and its size is its requests and replicas.
 package savings
 
 import (
@@ -18,7 +19,8 @@ import (
 // Tenant returns what precedes the first slash of a service's name, or "" if there is none.
 func Tenant(service string) string { return service[:max(0, strings.IndexByte(service, '/'))] }
 
-// Grouping returns what finds the group of a service: the value of a label, or its namespace if the label is empty.
+// Grouping returns a function that finds the group in which a report sums a service. That is the service's value of the label, or its
+// namespace if label is empty. Prometheus replaces characters such as dots in the names of labels, so its spelling is tried too.
 func Grouping(label string) func(namespace string, lookup func(label string) (string, bool)) string {
 	alias := labelname.ViaPrometheus(label)
 	return func(namespace string, lookup func(string) (string, bool)) string {
@@ -99,7 +101,8 @@ func (p Prices) Cost(a Amount) float64 {
 // Weight is Cost for sorting. Without prices a core counts as much as 8 GiB, which is about what they cost.
 func (p Prices) Weight(a Amount) float64 { return cmp.Or(p, Prices{Core: 8, GiB: 1}).Cost(a) }
 
-// Sized is a message with a current and a recommended size.
+// Sized is a message with a current and a recommended size. The provisional size is an estimate for a service that cannot be scaled down
+// yet, such as a new one. ReplicaGrowth is the share of replicas that an autoscaler would add for the recommended CPU request.
 type Sized interface {
 	GetCurrent() *tidemarkv1.Size
 	GetRecommended() *tidemarkv1.Size
@@ -111,7 +114,8 @@ type Sized interface {
 // Sizes returns the current and the recommended size of a message, as savings count them.
 //
 // Where nothing is recommended, the current amount stays. Memory also stays if the service needs more than its policy's maximum, because
-// that memory is never taken away. Temporary CPU and pins that end are left out, and minimums for certain hours count with their mean.
+// that memory is never taken away. What is only for the moment is left out: CPU for a surge of load, and a size that a person has pinned
+// for a limited time. Minimums for certain hours count with their mean over a week.
 func Sizes(s Sized) (current, recommended size.Size) {
 	r, ok := s.(*tidemarkv1.Recommendation)
 	if ok {
@@ -119,7 +123,7 @@ func Sizes(s Sized) (current, recommended size.Size) {
 	}
 	current = model.SizeFromAPI(s.GetCurrent())
 	recommended = fill(model.SizeFromAPI(s.GetRecommended()), current)
-	if model.HasReason(r, reason.MemoryNeeded) {
+	if model.HasReason(r, reason.MemoryNeeded) { // r is nil for other messages, and then has no reasons.
 		recommended.MemoryBytes = current.MemoryBytes
 	}
 	return current, recommended
@@ -140,12 +144,14 @@ func withMeans(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 func Estimate(s Sized) (current, estimate size.Size) {
 	current, recommended := Sizes(s)
 	estimate = fill(model.SizeFromAPI(s.GetProvisional()), recommended)
-	if estimate.MemoryBytes == s.GetRecommended().GetMemoryBytes() { // It may be the same maximum.
+	// The provisional memory may be the same maximum of the policy that Sizes has just replaced with the current memory. Replace it too.
+	if estimate.MemoryBytes == s.GetRecommended().GetMemoryBytes() {
 		estimate.MemoryBytes = recommended.MemoryBytes
 	}
 	return current, estimate
 }
 
+// fill replaces each amount of 0, for which nothing is recommended, with the current one.
 func fill(recommended, current size.Size) size.Size {
 	for _, r := range size.Resources {
 		recommended.Set(r, cmp.Or(recommended.Get(r), current.Get(r)))
@@ -153,8 +159,9 @@ func fill(recommended, current size.Size) size.Size {
 	return recommended
 }
 
-// Largest returns the services with the largest differences: first those that should have more of something, then the others.
-// Neither kind takes more than half of the places if the other needs them, too.
+// Largest returns at most places services, those with the largest recommended changes. First come the services that should have more of
+// something, then the others. Neither kind takes more than half of the places, unless the other kind leaves them empty. It sorts its
+// argument.
 func Largest[S Sized](services []S, places int) []S {
 	weight := func(s S) float64 { return Prices{}.Weight(EstimatedTotals(s).Changed()) }
 	slices.SortStableFunc(services, func(a, b S) int { return cmp.Compare(weight(b), weight(a)) })

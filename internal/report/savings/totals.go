@@ -10,14 +10,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Totals is what all replicas of a service request on average, at the current and at the recommended size.
+// Totals is what all replicas of a service request on average, at the current and at the recommended size. A service is one container of a
+// workload.
 type Totals struct {
 	Current, Recommended Amount
 	Reserved             Amount // the part of the reduction that the pods go on reserving for an init container
 	Withheld             Amount // the part of the reduction that the policy forbids
 }
 
-// NewTotals returns the totals of two sizes. Unless meanReplicas is 0, it stands in for the replicas of the current one.
+// NewTotals returns the totals of two sizes. For a service whose replicas come and go, meanReplicas is their mean number, and otherwise 0.
+// The mean replaces the current replicas, and the recommended replicas are scaled in the same proportion.
 func NewTotals(current, recommended size.Size, meanReplicas float64) Totals {
 	if meanReplicas == 0 {
 		return Totals{Current: Total(current), Recommended: Total(recommended)}
@@ -37,15 +39,15 @@ type Resize struct {
 	Current, Recommended size.Size
 	MeanReplicas         float64 // as for NewTotals
 	ReplicaGrowth        float64 // the share of replicas that an autoscaler adds for the recommended CPU
-	InitFollows          bool    // see InitFollows
-	Withheld             [3]bool // see WithheldOf
+	InitFollows          bool    // an init container has the same requests as the service
+	Withheld             [3]bool // by size.Resource: the policy forbids the change, or the data are in doubt
 }
 
 // Totals returns the totals of the two sizes.
 //
-// A pod reserves the request of its largest init container. If that has the size of the container, a lower request frees nothing
-// until the pod is replaced, although a replica that goes still does. An init container with a size of its own needs no rule here,
-// because no size below its request is recommended.
+// A pod reserves at least the request of its largest init container. If an init container has the same requests as the service, a resize in
+// place frees nothing until the pod is replaced, so the reduction counts as Reserved. A replica that is removed still frees everything. An
+// init container with other requests needs no handling here, because no size below its request is recommended.
 func (r Resize) Totals() Totals {
 	totals, allowed := r.totalsWith(r.Recommended), r.allowed()
 	totals.Withheld = r.totalsWith(allowed).Recommended.minus(totals.Recommended)
@@ -96,13 +98,14 @@ func InitFollows(s Sized) bool {
 	return ok && r.GetLabels()[labelname.InitFollows] != ""
 }
 
-// TotalsOf returns the totals of what Sizes returns.
+// TotalsOf returns the totals of the current and the recommended size of a message.
 func TotalsOf(s Sized) Totals {
 	current, recommended := Sizes(s)
 	return totalsOf(s, current, recommended)
 }
 
-// EstimatedTotals returns the totals of what Estimate returns.
+// EstimatedTotals is like TotalsOf. For a service that cannot be scaled down yet, such as a new one, it counts the estimated size in place
+// of the recommended one.
 func EstimatedTotals(s Sized) Totals {
 	current, estimate := Estimate(s)
 	return totalsOf(s, current, estimate)
@@ -110,7 +113,8 @@ func EstimatedTotals(s Sized) Totals {
 
 func totalsOf(s Sized, current, recommended size.Size) Totals {
 	if r, ok := s.(*tidemarkv1.Recommendation); ok && model.IsSplit(r.GetLabels()) {
-		return Totals{} // Its pods count in their node pools.
+		// This DaemonSet has a further service for each node pool, and its pods are counted there.
+		return Totals{}
 	}
 	return Resize{current, recommended, s.GetMeanReplicas(), s.GetReplicaGrowth(), InitFollows(s), WithheldOf(s)}.Totals()
 }

@@ -1,4 +1,4 @@
-// Package chart draws the usage of a service against its sizes, as the paths of an SVG image.
+// Package chart draws the usage of a container against its request, its limit and its recommended size, as the paths of an SVG image.
 package chart
 
 import (
@@ -33,7 +33,7 @@ type Series struct{ Name, Label, Path string }
 // scale converts times and amounts to coordinates.
 type scale struct {
 	begin, end time.Time
-	top        float64
+	top        float64 // the amount at the upper edge
 }
 
 func (s scale) x(t time.Time) int {
@@ -59,7 +59,8 @@ func New(resource size.Resource, h *recommender.History, r *tidemarkv1.Recommend
 	requests, limits := sizesOf(resource, h, s.begin)
 	current, estimate := savings.Estimate(r)
 	recommended := []step{{s.begin, s.end, estimate.Get(resource)}}
-	// A limit far above everything else would press the usage flat.
+	// Leave 8 % of room above the highest amount. The limit counts only if it is less than twice as high, because a limit far above
+	// everything else would press the usage flat.
 	s.top = 1.08 * float64(max(highest(usage), highest(above), highest(requests), highest(recommended), 1))
 	if limit := float64(highest(limits)); limit < 2*s.top {
 		s.top = max(s.top, 1.08*limit)
@@ -81,11 +82,13 @@ func New(resource size.Resource, h *recommender.History, r *tidemarkv1.Recommend
 	}
 	add("limit", "limit "+format(model.LimitsFromAPI(r.GetCurrentLimits()).Get(resource)), s.line(limits))
 	add("request", "request "+format(current.Get(resource)), s.line(requests))
-	if _, sure := savings.Sizes(r); sure.Get(resource) != estimate.Get(resource) {
+	// The two differ if the size is only an estimate, as for a workload that is too new for a scale-down.
+	if _, definite := savings.Sizes(r); definite.Get(resource) != estimate.Get(resource) {
 		add("recommended", "provisional "+format(estimate.Get(resource)), s.line(recommended))
 	} else {
 		add("recommended", "recommended "+format(estimate.Get(resource)), s.line(recommended))
 	}
+	// Each OOM kill is a vertical line.
 	var kills []string
 	for _, signal := range h.Signals {
 		if signal.Kill && resource == size.Memory && !signal.Time.Before(h.Now.Add(-recommender.Window)) {
@@ -96,7 +99,8 @@ func New(resource size.Resource, h *recommender.History, r *tidemarkv1.Recommend
 	return c
 }
 
-// usageOf returns the highest usage of each hour, and what lies above it: short peaks of CPU, or memory together with the page cache.
+// usageOf returns the highest usage of each hour, and what lies above it: short peaks of CPU, or memory together with the page cache. above
+// is nil if it adds nothing. The history has the usage in slots of ten minutes.
 func usageOf(resource size.Resource, h *recommender.History) (usage, above []step) {
 	add := func(steps []step, slot *recommender.Slot, amount int64) []step {
 		const hourSeconds = 3600
@@ -133,7 +137,7 @@ func sizesOf(resource size.Resource, h *recommender.History, begin time.Time) (r
 		return append(steps, step{from, h.Now, amount})
 	}
 	for _, change := range h.Changes {
-		if !change.Time.After(begin) {
+		if !change.Time.After(begin) { // Of the sizes from before the left edge, only the last one is shown.
 			requests, limits = requests[:0], limits[:0]
 		}
 		requests, limits = extend(requests, change.Time, change.Size.Get(resource)), extend(limits, change.Time, change.Limits.Get(resource))

@@ -1,4 +1,7 @@
-// Package recording checks recorded usage and sizes against the policies, for a backtest and for a scan of the same files.
+// Package recording checks CSV files with recorded usage and sizes for likely mistakes, such as wrong units, or labels that match no
+// policy. Two commands read such files: a backtest replays the usage to score a policy, and a scan recommends sizes from it once.
+//
+// A service is one container of a workload. The files of the flag --services have the requests and labels of each service.
 package recording
 
 import (
@@ -20,15 +23,15 @@ import (
 
 // Checks collects warnings about input that can be replayed, but may not mean what its author thinks.
 type Checks struct {
-	IsScan        bool // nothing is replayed
-	BothResources bool // CPU and memory come from separate files
+	IsScan        bool // the files are for a scan, and not for a backtest
+	BothResources bool // CPU and memory come from separate files, and each service should be in both
 
 	policies    *policy.Set
 	defaultName string                      // of the policy of services that match none
 	services    map[string]backtest.Service // nil without --services
 
-	recorded map[string]bool
-	warnings map[string][]string // the services that each is about
+	recorded map[string]bool     // the services that have usage
+	warnings map[string][]string // by warning: the services that it is about
 	matched  bool                // a service has a policy other than the defaults
 }
 
@@ -46,7 +49,9 @@ func (c *Checks) ReadServices(files []string) (map[string]backtest.Service, erro
 		return nil, err
 	}
 	matchLabelNames(services, c.policies.LabelNames())
-	if len(files) > 0 || c.IsScan { // A replay can guess the requests, but a scan has nothing to compare with.
+	// Setting c.services turns on the warnings about missing requests. A backtest without --services guesses all requests, and needs no
+	// such warnings. A scan has nothing to compare its sizes with, so it always warns.
+	if len(files) > 0 || c.IsScan {
 		c.services = services
 	}
 	return services, nil
@@ -110,6 +115,7 @@ func (c *Checks) checkAmounts(service *backtest.Service) {
 	if c.BothResources && min(peak[size.CPU], peak[size.Memory]) == 0 {
 		c.Warn(service.Name, "usage in only one of --cpu-usage and --memory-usage")
 	}
+	// Real usage falls about as often as it rises. A series that rises in nine samples of ten is probably a counter of CPU seconds.
 	if rises > 20 && rises > len(service.Samples)*9/10 {
 		c.Warn(service.Name, "CPU usage keeps rising, as a counter does (it must be a rate, in cores)")
 	}
@@ -137,7 +143,8 @@ func (c *Checks) checkAmounts(service *backtest.Service) {
 	}
 }
 
-// withGuess adds to a warning about a missing request what a replay starts with instead.
+// withGuess extends a warning about a missing request. A backtest guesses such a request from the peak of the first day, and the warning
+// says so. A scan guesses nothing.
 func (c *Checks) withGuess(warning, guess string) string {
 	if c.IsScan {
 		return warning
@@ -166,6 +173,7 @@ func (c *Checks) UnusedLabels() []string {
 	unused := map[string]bool{}
 	for _, service := range c.services {
 		for label := range service.Labels {
+			// A column can also hold a team's setting, such as a minimum size. It is used if any policy lets teams make settings.
 			if _, _, isSetting := labelname.CutTeamSetting(label); isSetting && c.policies.HasTeams() {
 				continue
 			}

@@ -1,4 +1,5 @@
-// Package nameglob matches service names and label values against the patterns of policies, filters and schedules.
+// Package nameglob matches service names and label values against the patterns of policies, filters and schedules. A service is one
+// container of a workload, and is usually named like "prod/db".
 //
 // Patterns have the syntax of path.Match. The tenant of a service is what precedes the first slash of its name. No wildcard matches
 // that slash, but wildcards do match later ones: "eu/*" matches "eu/prod/db". A name without a slash has an empty tenant, so "*/db"
@@ -23,7 +24,8 @@ func Check(pattern string) error {
 	return nil
 }
 
-// CheckService is like Check for a pattern of services in a file, where one that matches nothing would go unnoticed.
+// CheckService is like Check, but stricter. It is for a pattern of services in a configuration file, where a pattern that matches nothing
+// would go unnoticed. So it also rejects the usual mistakes, such as a list or a regular expression.
 func CheckService(pattern string) error {
 	switch {
 	case !strings.Contains(pattern, "/"):
@@ -54,13 +56,15 @@ func Match(pattern, service string) bool {
 	return match(tenantPattern, tenant) && MatchValue(namePattern, name)
 }
 
-// MatchValue reports whether a pattern matches text in which a slash is an ordinary character, such as the value of a label.
+// MatchValue reports whether a pattern matches text in which a slash is an ordinary character, such as the value of a label. The wildcards
+// of path.Match stop at a slash, so each slash is first replaced with a NUL byte.
 func MatchValue(pattern, value string) bool {
 	return match(strings.ReplaceAll(pattern, "/", "\x00"), strings.ReplaceAll(value, "/", "\x00"))
 }
 
-// Resembles reports whether a pattern may have been written for a service under another naming scheme, as "prod/*" for "eu/prod/db"
-// or "prod-db". It is false for all names of the form tenant/name.
+// Resembles reports whether a pattern may have been meant for a service whose name has another form than the pattern's author expected. For
+// example, "prod/*" may be meant for "eu/prod/db" or "prod-db". It is false for all names of the form tenant/name, and for names with as
+// many slashes as the pattern.
 func Resembles(pattern, service string) bool {
 	slashes := strings.Count(service, "/")
 	if slashes == 1 || slashes == strings.Count(pattern, "/") {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/text/message"
 )
 
-// Shorten returns valid UTF-8, as the API needs it, of at most maxBytes. A text that had to be cut ends in "…", which is there
-// however small maxBytes is.
+// Shorten returns valid UTF-8, which the API requires, of at most maxBytes. A text that had to be cut ends in "…". That mark is added even
+// if maxBytes is less than its three bytes.
 func Shorten(text string, maxBytes int) string {
 	const mark = "…"
 	text = strings.ToValidUTF8(text, "\uFFFD")

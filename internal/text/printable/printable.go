@@ -54,8 +54,9 @@ func YAML(encoded []byte) ([]byte, error) {
 // isHidden reports whether a terminal would obey or hide a character of JSON or YAML. Their line breaks are part of the syntax.
 func isHidden(r rune) bool { return !unicode.IsGraphic(r) && r != '\n' }
 
-// escapeYAML escapes the characters that YAML allows as they are, but a terminal would obey or hide, such as U+202E.
-// Escapes work only in double quotes.
+// escapeYAML escapes the characters that YAML allows as they are, but a terminal would obey or hide, such as U+202E. YAML reads escapes
+// only within double quotes. So it first puts each value with such a character into double quotes, and then escapes the document line by
+// line.
 func escapeYAML(document []byte) ([]byte, error) {
 	if !bytes.ContainsFunc(document, isHidden) {
 		return document, nil
@@ -98,7 +99,7 @@ func AppendJSON(out []byte, text string) []byte {
 	for text != "" {
 		r, length := utf8.DecodeRuneInString(text)
 		switch {
-		case strings.HasPrefix(text, `\\`):
+		case strings.HasPrefix(text, `\\`): // Copy an escaped backslash whole, so that a slash after it is not taken for an escaped one.
 			out, length = append(out, `\\`...), 2
 		case strings.HasPrefix(text, `\/`):
 			out, length = append(out, '/'), 2

@@ -1,7 +1,7 @@
-// Package gather lets work that nobody waits for share statements.
+// Package gather batches database work that is not urgent, so that it needs fewer SQL statements.
 //
-// A statement costs ClickHouse nearly the same for one row as for a thousand, and each insert leaves a dozen files to sync and to
-// merge. So rare work runs at once, and work that keeps coming runs on a fixed tick.
+// A statement costs ClickHouse nearly the same for one row as for a thousand, and each insert leaves a dozen files to sync and to merge. So
+// rare work runs at once, and work that keeps coming runs at most once in each interval.
 package gather
 
 import (
@@ -35,6 +35,7 @@ func (t *Tick) Delay() time.Duration {
 func (t *Tick) Ran() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	// The time for which nothing ran although it could have is credited against the next wait, up to burst-1 intervals.
 	saved := min(max(0, time.Since(t.next)), time.Duration(t.burst-1)*t.interval)
 	t.next = time.Now().Add(t.interval - saved)
 }

@@ -9,16 +9,17 @@ import (
 )
 
 // Many small inserts cost ClickHouse far more than one large insert. So a Writer makes calls wait for the next tick, and stores their items
-// as one batch.
+// as one batch. A Tick allows one insert in each interval.
 //
 // Waiting pays only if other calls join. A client that makes each call after the last one has returned, which is called a series here,
 // would only be slowed down. So a Writer stores the further calls of a series at once, and pauses its waiting after batches that stayed
 // small.
 
 const (
-	// storeTime is what a call's deadline must leave for the insert after the longest wait. Otherwise the call does not wait.
+	// storeTime is how long an insert is expected to take at most. A call waits for a batch only if its deadline leaves that much time
+	// after a whole interval.
 	storeTime = 3 * time.Second
-	// seriesGap is how soon after the return of a caller's only call its next one counts as part of a series.
+	// seriesGap recognizes a series: a caller had a single call under way, and calls again within this time after that call has returned.
 	seriesGap = 500 * time.Millisecond
 	// pauseTime is for how long small calls are stored at once, after a batch has waited and still had too few items.
 	pauseTime = 5 * time.Minute
@@ -29,37 +30,38 @@ const (
 type Writer[Item any] struct {
 	Tick  *Tick
 	Store func(context.Context, []Item) error
-	// Full is the weight at which a batch is stored without waiting for the tick.
+	// Full is the sum of the calls' weights at which a batch is stored without waiting for the tick.
 	Full int
-	// Enough is the number of items for which a wait was worth it. A caller that makes each call when the last has returned cannot
-	// reach it, and would otherwise be slowed down to one call in each tick.
+	// Enough is how many items a batch needs for its wait to have been worth it. After smaller batches, the Writer stops waiting for
+	// pauseTime. Otherwise a lone client that makes each small call after the last has returned would be slowed down to one call in each
+	// interval.
 	Enough int
 	// IsOutage reports whether an error is not caused by any item, as when the database is down. After any other error, each call of the
 	// batch is stored again alone, so that one bad item does not fail the others.
 	IsOutage func(error) bool
 
 	mu          sync.Mutex
-	open        *batch[Item]
-	wasWorthIt  bool // the last batch had enough items
-	pausedUntil time.Time
-	returned    map[string]time.Time // when a caller's only call ended
+	open        *batch[Item]         // the batch that calls can join, or nil
+	wasWorthIt  bool                 // the last batch had enough items
+	pausedUntil time.Time            // until then, small calls open no batch
+	returned    map[string]time.Time // by caller: when its only call returned
 }
 
 // Call is what one caller wants stored.
 type Call[Item any] struct {
 	Items  []Item
-	Weight int // see Writer.Full
+	Weight int // how much the items count towards Writer.Full
 	// Hurry ends the wait when it is closed. It is optional.
 	Hurry <-chan struct{}
-	// Callers are optional guesses at who is calling. A series of calls from one of them waits only once, also while others keep
-	// the batches worthwhile.
+	// Callers are optional names that may identify who is calling. They let the Writer recognize a series, so that only its first call
+	// waits. The pause after small batches does not help such a caller while other clients keep the batches large.
 	Callers []string
 }
 
 type batch[Item any] struct {
 	calls   []*Call[Item] // without those that have given up
 	weight  int
-	callsBy map[string]int
+	callsBy map[string]int     // the number of calls, by caller
 	cancel  context.CancelFunc // ends the wait for the tick, or the insert
 	closed  chan struct{}      // closed when it takes no more calls
 	stored  chan struct{}      // closed when err is set
@@ -139,11 +141,12 @@ func (w *Writer[Item]) await(ctx context.Context, b *batch[Item], call *Call[Ite
 	}
 }
 
-// leave notes that a call has given up. A batch ends with its last call, so that nothing writes after a server has stopped.
+// leave removes a call whose context has ended from its batch. The batch is cancelled when its last call leaves, so that nothing writes
+// after a server has stopped.
 func (w *Writer[Item]) leave(b *batch[Item], call *Call[Item]) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// The caller may write newer items next, which these must not overwrite seconds later.
+	// The caller may write newer items next. If the old items stayed in the batch, they would overwrite those seconds later.
 	b.calls = slices.DeleteFunc(b.calls, func(other *Call[Item]) bool { return other == call })
 	b.weight -= call.Weight
 	if len(b.calls) > 0 {
@@ -172,6 +175,8 @@ func (w *Writer[Item]) storeAfter(ctx context.Context, b *batch[Item], delay tim
 	for _, call := range b.calls {
 		items = append(items, call.Items...)
 	}
+	// Decide whether waiting still pays. A small batch counts against it only if other calls had time to join: the batch was not closed
+	// early, and has waited for at least half an interval.
 	hasWaitedLong := w.open == b && delay >= w.Tick.interval/2
 	switch {
 	case len(items) >= w.Enough:
@@ -199,7 +204,8 @@ func (w *Writer[Item]) closeLocked(b *batch[Item]) {
 	}
 }
 
-// continueSeries returns the caller whose only call has just returned, if there is one. Each return counts for one further call.
+// continueSeries returns the first of the callers that is in a series: its only call has just returned, and it has no call in the open
+// batch. Each return lets one further call skip the wait.
 func (w *Writer[Item]) continueSeries(callers []string) (string, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

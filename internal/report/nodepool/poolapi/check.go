@@ -11,7 +11,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file validates a WriteNodesRequest, in which a source reports the nodes of a cluster and their pods for the estimate of costs.
+// This file validates a WriteNodesRequest. With that message, a source (a component that reads a cluster) reports the nodes and their pods,
+// so that the server can estimate their costs. Pods that differ only in their name form a pod group, which lists the node of each pod as an
+// index into the request's nodes.
 
 // The limits of a WriteNodesRequest.
 const (
@@ -29,8 +31,8 @@ const (
 // ErrInvalid is wrapped by the errors of Check.
 var ErrInvalid = errors.New("the nodes are not valid")
 
-// Check returns the first fault of a request. It is used in place of rules in the API's definition, because it is also needed for what
-// a source writes to ClickHouse directly.
+// Check returns the first fault of a request. Other messages are validated by rules in their proto file. Those rules would not be enough
+// here, because a source may also write this message to ClickHouse directly.
 func Check(request *tidemarkv1.WriteNodesRequest) error {
 	if err := cmp.Or(checkHeader(request), checkNodes(request.GetNodes()), checkGroups(request)); err != nil {
 		return fmt.Errorf("%w: %w", ErrInvalid, err)
@@ -124,7 +126,7 @@ func checkGroup(group *tidemarkv1.PodGroup, nodes int) error {
 }
 
 func checkAmount(a amount) error {
-	if r := decodeResources(a); r != cutResources(r) {
+	if r := decodeResources(a); r != cutResources(r) { // cutResources clamps the amounts to the allowed range.
 		return fmt.Errorf("%d millicores and %d bytes are out of range: write from 0 to %d and to %d", r.CPUMillis, r.MemoryBytes, maxCPUMillis, maxMemoryBytes)
 	}
 	return nil

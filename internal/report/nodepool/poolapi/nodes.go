@@ -22,8 +22,9 @@ func EncodeClusters(nodes []nodepool.Node) (requests []*tidemarkv1.WriteNodesReq
 	return requests
 }
 
-// EncodeNodes returns a request with the nodes of one cluster. It cuts amounts and names to their limits, so that one odd pod does
-// not have the whole cluster refused.
+// EncodeNodes returns a request with the nodes of one cluster. It cuts amounts and names to their limits, so that one odd pod does not have
+// the whole cluster refused. To keep the request small, pods that differ only in their name share a PodGroup, which lists the index of each
+// pod's node.
 func EncodeNodes(nodes []nodepool.Node) *tidemarkv1.WriteNodesRequest {
 	request := &tidemarkv1.WriteNodesRequest{}
 	groups := map[groupKey]*tidemarkv1.PodGroup{}
@@ -51,7 +52,8 @@ func EncodeNodes(nodes []nodepool.Node) *tidemarkv1.WriteNodesRequest {
 	return request
 }
 
-// mayPin reports whether an estimate could name a pod. The other names would be most of a large request.
+// mayPin reports whether a report could mention a pod by name: the pod keeps its node from being removed, or reserves room for an init
+// container. The names of other pods are not sent, as they would be most of a large request.
 func mayPin(pod *nodepool.Pod) bool {
 	return pod.Pin != "" || slices.ContainsFunc(pod.Containers, func(c nodepool.Container) bool {
 		return c.Kind == nodepool.Init && c.Requests != nodepool.Resources{}
@@ -68,6 +70,7 @@ type groupKey struct {
 }
 
 func keyOf(pod *nodepool.Pod) groupKey {
+	// A slice cannot be part of a map key, so the containers are encoded as a string.
 	containers := make([]byte, 0, 256)
 	for _, c := range pod.Containers {
 		for _, number := range [...]int64{int64(c.Kind), c.Requests.CPUMillis, c.Requests.MemoryBytes, int64(len(c.Service))} {
@@ -101,7 +104,8 @@ func cutResources(r nodepool.Resources) nodepool.Resources {
 	return nodepool.Resources{CPUMillis: min(max(r.CPUMillis, 0), maxCPUMillis), MemoryBytes: min(max(r.MemoryBytes, 0), maxMemoryBytes)}
 }
 
-// DecodeNodes returns the nodes of a request that has passed Check. The pods of a group share their containers.
+// DecodeNodes returns the nodes of a request that has passed Check. The pods of a group share their containers. A pod whose name was not
+// sent is named after its workload.
 func DecodeNodes(request *tidemarkv1.WriteNodesRequest) []nodepool.Node {
 	counts := make([]int, len(request.GetNodes()))
 	for _, group := range request.GetPodGroups() {

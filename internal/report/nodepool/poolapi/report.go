@@ -5,7 +5,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// EncodeReport returns the message for an estimate. The currency is empty without prices.
+// EncodeReport converts an estimate of what node pools would cost to the API's message, field by field. currency is empty if there are no
+// prices.
 func EncodeReport(report nodepool.Report, currency string) *tidemarkv1.ListPoolsResponse {
 	outcome := func(o nodepool.Outcome) *tidemarkv1.PoolEstimate {
 		return &tidemarkv1.PoolEstimate{Nodes: int32(o.Nodes), MonthlyCost: o.Cost}

@@ -5,8 +5,9 @@
 // is the current size, so the agent does nothing. Once a target is applied, later revisions of the recommendation with the same target
 // count as applied too, until the server has seen the service with another size.
 //
-// A "rescue" is an urgent raise, such as after an OOM kill. A "surge" is load that needs more CPU at once, and that CPU is temporary. Both
-// have rate limits of their own, so that ordinary changes never delay them.
+// A "rescue" is an urgent raise, such as after an OOM kill. A "surge" is load that needs more CPU at once. That CPU is "temporary": it is
+// taken back afterwards, and the rest of the size is "lasting". Rescues and surges have rate limits of their own, so that ordinary changes
+// never delay them.
 package agent
 
 import (
@@ -41,8 +42,8 @@ const (
 	// maxOutageForRescues is how long rescues continue while the server is unreachable. After that, recommendations are out of date.
 	// Somebody may also have stopped the server on purpose, to stop all changes.
 	maxOutageForRescues = time.Minute
-	// repeatDeferred is how often a stalled change is reported again, so that it keeps counting against the brake, which is the server's
-	// limit on scale-downs per hour.
+	// repeatDeferred is how often a change that is still deferred is reported again. The server limits the scale-downs per hour, and the
+	// repeated report keeps a stalled one counting against that limit.
 	repeatDeferred = 20 * time.Minute
 	// lastReports is how long an agent that stops may send its last reports.
 	lastReports = 5 * time.Second
@@ -68,7 +69,8 @@ type Config struct {
 	MaxChangesPerMinute int
 	// StopFile is the path of a file that pauses the agent while it exists.
 	StopFile string
-	// Groups says that the actuator also gives the groups of a recommendation their targets. Otherwise it is not called for them.
+	// Groups says that the actuator also resizes groups, which are further sets of replicas that a policy defines beside a service.
+	// Otherwise a recommendation that changes only groups is ignored.
 	Groups bool
 	// DryRun is true if the actuator changes nothing. Then nothing is reported to the server.
 	DryRun bool
@@ -83,20 +85,22 @@ type Config struct {
 type Agent struct {
 	Config
 
-	changes          limitedQueues
+	// Each kind of change has its own rate limit, with three queues: for first attempts, for retries, and for the further steps of a change
+	// that has begun.
+	changes          limitedQueues // for ordinary changes
 	rescues          limitedQueues // for services that are running out of memory
-	surges           limitedQueues
+	surges           limitedQueues // for adding temporary CPU that is needed at once
 	temporaryChanges limitedQueues // for other changes of only temporary CPU
 	backoff          workqueue.TypedRateLimiter[string]
 	controller       Controller // nil if the actuator is not one
-	relay            Relay      // likewise
-	replica          Replica    // likewise
+	relay            Relay      // likewise; a Relay passes targets on to another autoscaler
+	replica          Replica    // likewise; a Replica may stand by while another process acts
 	updating         sync.Mutex // held while a recommendation is taken in, and while an attempt ends
 	attempts         *prometheus.CounterVec
 	reports          *reports
-	applied          *appliedTargets
-	constraints      *constraintReporter // nil in a dry run
-	sizes            *sizes
+	applied          *appliedTargets           // the targets that are applied, but that the server may still ask for
+	constraints      *constraintReporter       // repeats why a change was cut short, such as by a quota; nil in a dry run
+	sizes            *sizes                    // detects services that somebody else has resized
 	paused           atomic.Bool               // by TogglePause
 	unreachableSince atomic.Pointer[time.Time] // when the server was lost; nil while it is there
 	wasPaused        atomic.Bool               // what isPaused returned last
@@ -107,16 +111,16 @@ type Agent struct {
 
 // service is a service that has to change.
 type service struct {
-	recommendation *tidemarkv1.Recommendation // the newest; nil when there is nothing left to do
-	surge          *tidemarkv1.Recommendation // its temporary CPU, which is applied first; see surgeOf
-	appliedSurge   *tidemarkv1.Recommendation // that part, once it is applied
-	queue          queue                      // where it waits; its entries in other queues are stale
-	busy           bool                       // an attempt is under way, perhaps with an older recommendation
-	tried          bool                       // with the newest recommendation
-	failing        bool                       // its last attempt failed or was refused
-	isHurried      bool                       // Hurry was called since its last attempt began
-	isConfirmed    bool                       // the server has seen it with its target; see confirmsChange
-	reported       *tidemarkv1.ReportScalingRequest
+	recommendation *tidemarkv1.Recommendation       // the newest; nil when there is nothing left to do
+	surge          *tidemarkv1.Recommendation       // the part of the recommendation that adds temporary CPU, and is applied first
+	appliedSurge   *tidemarkv1.Recommendation       // that part, once it is applied
+	queue          queue                            // where the service waits; its entries in other queues are stale
+	busy           bool                             // an attempt is under way, perhaps with an older recommendation
+	tried          bool                             // an attempt has begun with the newest recommendation
+	failing        bool                             // its last attempt failed or was refused
+	isHurried      bool                             // since its last attempt began, the actuator has asked for the next one at once
+	isConfirmed    bool                             // the server has seen it with its target; see confirmsChange
+	reported       *tidemarkv1.ReportScalingRequest // the last report about the newest recommendation, or nil
 	reportTime     time.Time
 }
 
@@ -130,7 +134,8 @@ func New(config Config) *Agent {
 		applied:  &appliedTargets{services: map[string]appliedTarget{}},
 		services: make(map[string]*service),
 	}
-	// Changes are evenly spaced, so that a scale-up never waits for the next minute. OOM kills come in bursts.
+	// The second argument is the burst. Ordinary changes have a burst of 1, which spaces them evenly, so that a scale-up never waits for
+	// the next minute. Rescues and surges may use half of their limit at once, because OOM kills and load hit many services together.
 	a.changes = a.newLimitedQueues(config.MaxChangesPerMinute, 1)
 	a.rescues = a.newLimitedQueues(config.MaxChangesPerMinute, max(1, config.MaxChangesPerMinute/2))
 	a.surges = a.newLimitedQueues(temporaryRate*config.MaxChangesPerMinute, temporaryRate*config.MaxChangesPerMinute/2)
@@ -158,6 +163,7 @@ func New(config Config) *Agent {
 // Run follows recommendations and applies them until ctx ends or the server refuses the agent, and returns why. It must be
 // called once.
 func (a *Agent) Run(ctx context.Context) error {
+	// Reports are sent for a few seconds after ctx has ended, so that the server learns the outcome of the last attempts.
 	reporting, stopReporting := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopReporting()
 	reported := make(chan struct{})
@@ -173,7 +179,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	for _, w := range []limitedQueues{a.changes, a.rescues, a.surges, a.temporaryChanges} {
 		group.Go(func() error { return a.work(ctx, w.first, w.limiter, 0) })
 		group.Go(func() error { return a.work(ctx, w.retries, w.limiter, w.limiter.pause) })
-		group.Go(func() error { return a.work(ctx, w.steps, newLimiter(0, 0), 0) })
+		group.Go(func() error { return a.work(ctx, w.steps, newLimiter(0, 0), 0) }) // Further steps have no rate limit.
 		for _, q := range []queue{w.first, w.retries, w.steps} {
 			context.AfterFunc(ctx, q.ShutDown)
 		}
@@ -205,6 +211,7 @@ func (a *Agent) follow(ctx context.Context) error {
 		case err != nil:
 			return err
 		case event.Recommendation != nil:
+			// viewOf removes temporary CPU if the actuator cannot apply it.
 			a.update(event.Recommendation.GetService(), a.viewOf(event.Recommendation))
 		case event.Removed != "":
 			a.update(event.Removed, nil)
@@ -226,7 +233,7 @@ func (a *Agent) follow(ctx context.Context) error {
 	return nil
 }
 
-// coverage returns where the agent applies targets, or nil if only its filter tells.
+// coverage tells the server where the agent applies targets. An empty Coverage means nowhere, and nil means wherever the filter matches.
 func (a *Agent) coverage() *tidemarkv1.Coverage {
 	const maxNamespaces = 10_000 // the limit of the API
 	if a.DryRun {
@@ -257,7 +264,10 @@ func (a *Agent) update(name string, r *tidemarkv1.Recommendation) {
 	a.updateLocked(name, r)
 }
 
-// updateLocked is update. a.updating must be held.
+// updateLocked does the work of update. a.updating must be held.
+//
+// There are three cases. If the recommendation asks for a change that is not applied yet, the service is queued. If it only shows that the
+// change in progress has reached the server, that change goes on. Otherwise any pending change is dropped.
 func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	if a.controller != nil && !a.controller.Observe(name, r) {
 		r = nil
@@ -267,7 +277,7 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 		a.reports.add(report)
 	}
 	if !isApplied && a.wantsChange(r) {
-		a.sizes.watch(name, nil)
+		a.sizes.watch(name, nil) // The size is about to change, so a difference is not somebody else's resize.
 		a.constraints.observe(name, r)
 	} else {
 		a.sizes.watch(name, r)
@@ -286,7 +296,7 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	}
 	s.recommendation, s.surge, s.tried, s.isConfirmed, s.reported = r, surgeOf(r), false, false, nil
 	if sameChange(s.appliedSurge, s.surge) {
-		s.surge = nil
+		s.surge = nil // The temporary CPU is applied already.
 	} else {
 		s.appliedSurge = nil
 	}
@@ -313,14 +323,14 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	if a.controller == nil || s == nil {
 		return false
 	}
-	// A change that has not been tried has not begun, except with a Relay. Its autoscaler goes on while a new revision waits for the
-	// rate limit.
+	// A change that has not been tried has not begun, so the new size cannot be its result. A Relay is the exception: the autoscaler to
+	// which it has passed the target goes on resizing while a new revision of the recommendation waits for the rate limit.
 	if !s.tried && a.relay == nil {
 		return false
 	}
 	begun := s.recommendation
 	if model.CPULimitChange(begun) != 0 && r.GetCurrentLimits().GetCpuMillis() != begun.GetTargetLimits().GetCpuMillis() {
-		return false
+		return false // The change also moves the CPU limit, and the server has not seen the new limit.
 	}
 	return !model.Differs(r.GetCurrent(), begun.GetTarget()) && model.SameGroupTargets(r, begun)
 }
@@ -332,7 +342,7 @@ func (a *Agent) setConfirmed(name string) {
 	a.services[name].isConfirmed = true
 }
 
-// wantsChange reports whether a service has to get another size, and has not got it already.
+// wantsChange reports whether a recommendation asks for a change that no agent has reported as applied.
 func (a *Agent) wantsChange(r *tidemarkv1.Recommendation) bool {
 	report := r.GetScalingReport()
 	if report.GetRevision() == r.GetRevision() && report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED {
@@ -366,8 +376,10 @@ func (a *Agent) grows(name string) bool {
 }
 
 // work starts the attempts of a queue within a rate limit. It dequeues a service only when an attempt can start, so that it picks the most
-// urgent one. It takes a token only after that has been free for freeFor. This is above 0 for the queue of retries, so that first attempts
-// get the tokens first.
+// urgent one.
+//
+// Each attempt needs a token of the limiter, and work takes one only after it has been available for freeFor. That delay is above 0 for the
+// queue of retries, so that first attempts get the tokens first.
 func (a *Agent) work(ctx context.Context, queue queue, limiter *limiter, freeFor time.Duration) error {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
@@ -435,7 +447,8 @@ func (a *Agent) begin(name string, queue queue) (r, part *tidemarkv1.Recommendat
 	return s.recommendation, cmp.Or(s.surge, s.recommendation)
 }
 
-// apply makes one attempt, reports its outcome, and queues the next attempt if one is needed.
+// apply makes one attempt, reports its outcome, and queues the next attempt if one is needed. part is what the actuator is given: either r
+// itself, or only the temporary CPU of r. from is the queue in which the service has waited.
 func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, from queue) tidemarkv1.ScalingOutcome {
 	size, limits, err := a.callActuator(ctx, part)
 	if err != nil && ctx.Err() != nil {
@@ -450,10 +463,12 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 	isTemporary := r.GetLastingCpu() != nil || model.CPULimitChange(r) != 0
 	needsLimits := a.controller == nil && isTemporary
 	if err == nil && needsLimits {
-		limits = part.GetTargetLimits() // The server would assume that they have kept their ratio.
+		// A plain Actuator returns no limits. The server would then assume that they have kept their ratio to the requests, which need not
+		// be true of temporary CPU.
+		limits = part.GetTargetLimits()
 	}
 	if part != r {
-		err = a.afterSurge(r, part, err)
+		err = a.afterSurge(r, part, err) // Only the temporary CPU was tried, so the whole target is not applied yet.
 	}
 	report, retryAfter := explain(err)
 	report.Service, report.Revision, report.Agent = r.GetService(), r.GetRevision(), a.Name
@@ -477,9 +492,12 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 		}
 	}
 	a.updating.Unlock()
-	if !isOnlyTemporary(r) { // Temporary CPU starts no cool-down.
+	// The last refusal is kept to be repeated during the cool-down after a change. Temporary CPU starts no cool-down.
+	if !isOnlyTemporary(r) {
 		a.constraints.record(r.GetService(), err)
 	}
+	// A newer recommendation, or one that the actuator has hurried, is tried at once. Any other waits for the delay that the actuator has
+	// asked for, or else for the backoff.
 	switch {
 	case next == nil:
 		a.backoff.Forget(r.GetService())
@@ -523,8 +541,8 @@ func (a *Agent) recordApplied(
 	return newest, report
 }
 
-// finish ends an attempt, and returns the queue for the next one, or nil. needsReport is false if the server has been told the same outcome
-// already. isCurrent is false if a newer recommendation has arrived, which is tried next.
+// finish ends an attempt, and returns the queue for the next one, or nil. final says that r needs no further attempt. needsReport is false
+// if the server has been told the same outcome already. isCurrent is false if a newer recommendation has arrived, which is tried next.
 func (a *Agent) finish(
 	r *tidemarkv1.Recommendation, from queue, report *tidemarkv1.ReportScalingRequest, final bool,
 ) (next queue, needsReport, isCurrent bool) {
@@ -543,7 +561,7 @@ func (a *Agent) finish(
 		delete(a.services, r.GetService())
 		return nil, needsReport, isCurrent
 	case s.isHurried && model.IsRescue(newest):
-		s.queue = a.rescues.steps
+		s.queue = a.rescues.steps // The actuator has seen the OOM kill itself, so the rescue skips the rate limit.
 	case isCurrent:
 		s.queue = a.nextQueue(s, from)
 	default:

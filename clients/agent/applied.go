@@ -10,18 +10,19 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// appliedTargets remembers the target that each service has got, until the server has evaluated the service with its new size.
+// appliedTargets remembers the target size that the agent has applied to each service, until the server has evaluated the service with its
+// new size.
 //
-// The server makes a new revision whenever anything in its answer changes, if only a reason. One that was evaluated before the agent's
-// report was stored still asks for the change. Applying that again could restart the service a second time.
+// The server makes a new revision of a recommendation whenever anything in it changes, even just a reason. A revision that was computed
+// before the server stored the agent's report still asks for the change. Applying that revision could restart the service a second time.
 type appliedTargets struct {
 	mu       sync.Mutex
 	services map[string]appliedTarget
 }
 
 type appliedTarget struct {
-	recommendation *tidemarkv1.Recommendation       // the newest that had the target when the attempt ended
-	report         *tidemarkv1.ReportScalingRequest // for the newest revision that has it by now
+	recommendation *tidemarkv1.Recommendation       // the newest one with this target when the attempt ended
+	report         *tidemarkv1.ReportScalingRequest // for the newest revision with this target so far
 }
 
 // record notes that a service has got the target of a recommendation.
@@ -61,6 +62,9 @@ func (all *appliedTargets) observe(service string, r *tidemarkv1.Recommendation)
 // nevertheless, somebody has changed the service back.
 func (t appliedTarget) isKnownTo(r *tidemarkv1.Recommendation) bool {
 	const maxClockSkew = time.Minute
+	// The recommendation carries the last report that the server has stored. AsReported restores the outcome that the agent has sent, as
+	// the server shows "applied" as "deferred" while replicas are OOM-killed. A follow-up is a later report about a size that the service
+	// already has, so it too comes after the change.
 	stored := model.AsReported(r.GetScalingReport())
 	isAfterChange := stored.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || stored.GetFollowUp()
 	if !isAfterChange || stored.GetRevision() < t.recommendation.GetRevision() || stored.GetReportTime() == nil {
@@ -76,15 +80,19 @@ func (t appliedTarget) isKnownTo(r *tidemarkv1.Recommendation) bool {
 // countsFor reports whether the attempt that has applied one recommendation also satisfies a later one, which may be nil.
 func countsFor(later, applied *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest) bool {
 	if model.Differs(applied.GetTarget(), report.GetSize()) {
-		return sameChange(applied, later) // It was only a step, and a later one that starts from there needs the next step.
+		// The attempt was only a step towards the target. A later recommendation that starts from the new size needs the next step.
+		return sameChange(applied, later)
 	}
-	return sameTarget(applied, later) // The current size may differ, as a source may have seen the service during the change.
+	// The current sizes may differ, because the server's metrics may have shown the service in the middle of the change.
+	return sameTarget(applied, later)
 }
 
-// reportFor returns the report of an applied target for another revision that has it.
+// reportFor copies the report of an applied target for another revision with the same target.
 func reportFor(r *tidemarkv1.Recommendation, applied *tidemarkv1.ReportScalingRequest) *tidemarkv1.ReportScalingRequest {
 	report := proto.CloneOf(applied)
 	report.Revision = r.GetRevision()
+	// If the target leaves the replicas alone, an autoscaler may have changed them since the attempt. The copy must not report the old
+	// count.
 	if report.GetSize().GetReplicas() > 0 && targetReplicas(r) == 0 && r.GetRevision() != applied.GetRevision() {
 		report.Size.Replicas = r.GetCurrent().GetReplicas()
 	}
@@ -104,7 +112,7 @@ func sameTarget(a, b *tidemarkv1.Recommendation) bool {
 		model.SameGroupTargets(a, b) && proto.Equal(a.GetWorkload(), b.GetWorkload())
 }
 
-// sameChange is sameTarget for two recommendations between which the server has also seen no resize.
+// sameChange reports whether two recommendations have the same target, and the server has seen no resize between them.
 func sameChange(a, b *tidemarkv1.Recommendation) bool {
 	x, y := a.GetCurrent(), b.GetCurrent()
 	if x.GetCpuMillis() != y.GetCpuMillis() || x.GetMemoryBytes() != y.GetMemoryBytes() {

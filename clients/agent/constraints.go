@@ -11,7 +11,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// constraintReporter repeats why a change was cut short, for as long as the cool-down after that change lasts.
+// constraintReporter repeats to the server why a change was cut short, for as long as the cool-down lasts. That is the time after a change
+// in which the server asks for no further one.
 //
 // Suppose that a service should go from 1 to 4 GiB, and a ResourceQuota allows only 2. The raise to 2 GiB starts the cool-down, so the next
 // recommendations have nothing to apply. The server shows a constraint only for the revision that it was reported for, and people would
@@ -19,7 +20,7 @@ import (
 type constraintReporter struct {
 	reports  *reports
 	agent    string
-	isActing func() bool
+	isActing func() bool // false while this process only stands by for another
 
 	mu       sync.Mutex
 	services map[string]*constraintState // those that have to change, or are in a cool-down
@@ -28,7 +29,7 @@ type constraintReporter struct {
 // constraintState is what a constraintReporter knows about one service.
 type constraintState struct {
 	refusal *tidemarkv1.ReportScalingRequest // nil unless a constraint has cut the last change short
-	held    *tidemarkv1.Recommendation       // the newest one, if it is in a cool-down and the server has no report for it
+	held    *tidemarkv1.Recommendation       // the newest recommendation, if it is in a cool-down and has no report
 }
 
 // observe is called with the newest recommendation of a service, which is nil if the service is gone. It does nothing on a nil receiver.
@@ -47,7 +48,8 @@ func (c *constraintReporter) observe(service string, r *tidemarkv1.Recommendatio
 	if state == nil {
 		state = &constraintState{}
 		c.services[service] = state
-		if last := r.GetScalingReport(); last.GetConstraint() != "" && !model.HasChange(r) { // from before the agent started
+		// The cool-down may have begun before this agent started. The refusal is then known only from the server's last report.
+		if last := r.GetScalingReport(); last.GetConstraint() != "" && !model.HasChange(r) {
 			state.refusal = &tidemarkv1.ReportScalingRequest{Outcome: last.GetOutcome(), Message: last.GetMessage(), Constraint: last.GetConstraint()}
 		}
 	}
@@ -73,6 +75,7 @@ func (c *constraintReporter) record(service string, err error) {
 		return
 	case err == nil:
 		state.refusal = nil
+	// A part of the change is under way, and Remainder is the refusal of the rest.
 	case ok && details.Remainder != nil:
 		state.refusal, _ = explain(details.Remainder)
 	case ok && details.Constraint != "":

@@ -21,16 +21,20 @@ const (
 	// ExitRefused is the exit status of a program that refuses a recommendation for good (EX_NOPERM).
 	ExitRefused = 77
 
-	laterDelay = 30 * time.Second
+	laterDelay = 30 * time.Second // before a program that has exited with ExitLater is run again
 	// killDelay is how long a program may take to end when it is asked to.
 	killDelay = 5 * time.Second
 )
 
-// Exec runs a program for each recommendation, which is one line of JSON on its standard input. The target is also in its
-// environment: TIDEMARK_TARGET_SERVICE, _CPU_MILLIS, _MEMORY_BYTES and _REPLICAS, without what is not known, and without replicas
-// that do not change. So are its limits, _CPU_LIMIT_MILLIS and _MEMORY_LIMIT_BYTES, if it has any, and its workload: _CLUSTER,
-// _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID. If it has groups, _GROUPS has the replicas of each: "small=3 large=0".
-// While a part of the CPU is temporary, _LASTING_CPU_MILLIS and _LASTING_CPU_LIMIT_MILLIS have the target without that part.
+// Exec runs a program for each recommendation, and passes the recommendation as one line of JSON on its standard input.
+//
+// The target, which is the size that the service should have now, is also in the environment: TIDEMARK_TARGET_SERVICE, _CPU_MILLIS,
+// _MEMORY_BYTES and _REPLICAS. Unknown amounts, and replicas that do not change, are left out. The limits, if there are any, are in
+// _CPU_LIMIT_MILLIS and _MEMORY_LIMIT_BYTES. The workload is in _CLUSTER, _NAMESPACE, _KIND, _WORKLOAD, _CONTAINER and _UID.
+//
+// If the service has groups, which are further sets of replicas beside it, _GROUPS has the replicas of each: "small=3 large=0". While a
+// part of the CPU is temporary, and will be taken back after a surge of load, _LASTING_CPU_MILLIS and _LASTING_CPU_LIMIT_MILLIS have the
+// target without that part.
 //
 // Exit status 0 means that the service has its target, 75 that the program must run again later, and 77 that the recommendation
 // is refused for good. After any other status the program is run again. The end of its standard error is reported.
@@ -39,7 +43,7 @@ type Exec struct {
 	Command []string
 	// Timeout bounds one run.
 	Timeout time.Duration
-	// TemporaryCPU says that the program changes the CPU of pods in place. See InPlaceResizer.
+	// TemporaryCPU says that the program changes the CPU of pods in place. Only then do its targets for pods include temporary CPU.
 	TemporaryCPU bool
 }
 
@@ -70,7 +74,8 @@ func (e *Exec) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tidema
 	err = command.Run()
 	endGroup()
 
-	if err == nil || errors.Is(err, exec.ErrWaitDelay) { // the latter when a process that it left behind held its output open
+	// ErrWaitDelay means that the program has succeeded, but a process that it left behind has kept its output open.
+	if err == nil || errors.Is(err, exec.ErrWaitDelay) {
 		return nil, nil
 	}
 	if ctx.Err() != nil {

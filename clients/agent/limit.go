@@ -17,7 +17,7 @@ type limiter struct {
 	pause    time.Duration // after a failure
 
 	mu          sync.Mutex
-	tokens      []time.Time // of the last minute, oldest first
+	tokens      []time.Time // the times at which the tokens of the last minute were taken, oldest first
 	pausedUntil time.Time
 }
 
@@ -27,6 +27,8 @@ func newLimiter(perMinute, burst int) *limiter {
 	if perMinute <= 0 {
 		return &limiter{}
 	}
+	// The burst begins at once, and the other perMinute-burst changes follow at intervals. rounding lengthens each interval a little, so
+	// that one further change falls just outside the minute. A failure costs a tenth of the time of one change, and at most maxPause.
 	const rounding, maxPause = time.Microsecond, 500 * time.Millisecond
 	return &limiter{
 		interval: time.Minute/time.Duration(perMinute-burst+1) + rounding, burst: burst,
@@ -34,8 +36,10 @@ func newLimiter(perMinute, burst int) *limiter {
 	}
 }
 
-// await waits until a token has been free for freeFor. It does not take the token: a worker that held one while waiting for a service could
-// use it much later, and so exceed the burst.
+// await waits until a token has been available for freeFor. Callers of lower priority pass a longer freeFor, so that the others get the
+// token first.
+//
+// It does not take the token: a worker that held one while waiting for a service could use it much later, and so exceed the burst.
 func (l *limiter) await(ctx context.Context, freeFor time.Duration) {
 	for ctx.Err() == nil {
 		l.mu.Lock()
@@ -48,7 +52,7 @@ func (l *limiter) await(ctx context.Context, freeFor time.Duration) {
 	}
 }
 
-// take takes a token if one has been free for some time.
+// take takes a token if one has been available for freeFor. The token is the time at which it was taken.
 func (l *limiter) take(freeFor time.Duration) (token time.Time, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -63,6 +67,10 @@ func (l *limiter) take(freeFor time.Duration) (token time.Time, ok bool) {
 	return now, true
 }
 
+// delayLocked returns how long it takes until a token has been available for freeFor. l.mu must be held.
+//
+// From any earlier token on, burst tokens may be taken at once, and one more for each interval that has passed. So if n tokens have been
+// taken since a time t, including the one at t, the next is available at t + (n-burst+1) intervals. The latest of these times counts.
 func (l *limiter) delayLocked(freeFor time.Duration) time.Duration {
 	free := l.pausedUntil
 	for i, token := range l.tokens {
@@ -82,7 +90,7 @@ func (l *limiter) returnToken(token time.Time) {
 	}
 }
 
-// fail frees the token of an attempt that failed or was refused, after a pause.
+// fail frees the token of an attempt that failed or was refused, and pauses the limiter briefly. The pauses of several failures add up.
 func (l *limiter) fail(token time.Time) {
 	l.mu.Lock()
 	l.pausedUntil = time.Now().Add(max(0, time.Until(l.pausedUntil)) + l.pause)

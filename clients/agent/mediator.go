@@ -7,8 +7,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Mediator is a Controller that also acts between the agent's calls, as the one for Kubernetes does when it sees an OOM kill. It uses the
-// Agent's methods in this file to ask for an earlier attempt, and to send reports to the server.
+// Mediator is a Controller (an actuator that keeps running between changes) that also takes the initiative, as the one for Kubernetes does
+// when it sees an OOM kill. It uses the Agent's methods in this file to ask for an earlier attempt, and to send reports to the server.
 type Mediator interface {
 	Controller
 	// Attach is called once, before anything else.
@@ -16,9 +16,11 @@ type Mediator interface {
 }
 
 // Hurry makes the next attempt for a service due at once. A rescue (an urgent raise) then also skips the rate limit, because the Controller
-// has seen the OOM kill itself. Hurry does nothing for a service that needs no change, and must not be called from Observe.
+// has seen the OOM kill itself. Hurry does nothing for a service that needs no change. It must not be called from Controller.Observe, which
+// runs while a.updating is held.
 func (a *Agent) Hurry(name string) {
-	a.updating.Lock() // The Controller may know of a recommendation that is still being added.
+	// The Controller observes a recommendation before the agent has stored it. This lock waits until the agent has done so.
+	a.updating.Lock()
 	defer a.updating.Unlock()
 	a.mu.Lock()
 	s := a.services[name]
@@ -28,10 +30,11 @@ func (a *Agent) Hurry(name string) {
 	}
 	s.isHurried = true
 	if model.IsRescue(s.recommendation) {
-		s.queue = a.rescues.steps
+		s.queue = a.rescues.steps // the queue of rescues that has no rate limit
 	}
 	queue, isBusy := s.queue, s.busy
 	a.mu.Unlock()
+	// If an attempt is under way, it queues the service itself when it ends.
 	if !isBusy {
 		queue.Add(name)
 	}
@@ -44,8 +47,8 @@ func (a *Agent) ReportMove(r *tidemarkv1.Recommendation, replica, why string) {
 	a.reports.add(report)
 }
 
-// ReportState tells the server the state of a service for which no change is pending. The error is like that of an Actuator, and is nil
-// once the service has its size again. It does not block.
+// ReportState tells the server the state of a service for which no change is pending, for example that a replica is missing or cannot get
+// the service's size. err is read like the error of an Actuator, and is nil once all replicas have the size again. It does not block.
 func (a *Agent) ReportState(r *tidemarkv1.Recommendation, err error) {
 	report, _ := explain(err)
 	report.Service, report.Revision, report.Agent = r.GetService(), r.GetRevision(), a.Name

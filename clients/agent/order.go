@@ -60,22 +60,23 @@ func (a *Agent) firstQueue(s *service) queue {
 	return queues.first
 }
 
-// nextQueue returns the queue for a service's next attempt, given the queue of its last one. The service stays under the rate limit
-// until its change has begun. Otherwise all services that failed during an outage of the receiver would change at once afterwards.
+// nextQueue returns the queue for a service's next attempt, given the queue of its last one. The service stays under the rate limit until
+// its change has begun. Otherwise all services that failed while a webhook was down would change at once when it is back.
 func (a *Agent) nextQueue(s *service, from queue) queue {
 	queues := a.queuesOf(s)
 	switch {
-	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from): // Only its surge has been tried so far.
+	// The last attempt came from the queues of another kind: only the service's surge has been tried so far.
+	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from):
 		return queues.first
 	case !s.failing || from == queues.steps:
-		return queues.steps
+		return queues.steps // The change has begun.
 	default:
 		return queues.retries
 	}
 }
 
-// growthFirst is the order in which services are changed: those that get more first, each kind in the order of arrival. The
-// workqueue calls it under its own lock.
+// growthFirst is the order in which services are changed: scale-ups first, then all others, each in the order of arrival. It implements
+// workqueue.Queue, and the workqueue calls it under its own lock.
 type growthFirst struct {
 	grows           func(service string) bool
 	growing, others list.List
@@ -101,7 +102,7 @@ func (q *growthFirst) Push(service string) {
 	q.places[service] = place{queue, queue.PushBack(service)}
 }
 
-// Touch is called when a service that waits has got a newer recommendation.
+// Touch is called when a waiting service is added again, with a newer recommendation. If it now grows, it moves to the scale-ups.
 func (q *growthFirst) Touch(service string) {
 	if p := q.places[service]; p.queue == &q.others && q.grows(service) {
 		q.others.Remove(p.element)

@@ -54,19 +54,19 @@ func (a *Agent) waitWhilePaused(ctx context.Context) error {
 
 func (a *Agent) mayChange(ctx context.Context) bool { return !a.isPaused(ctx) && a.isActing() }
 
-// isActing is false while the actuator is a Replica that stands by.
+// isActing is false while the agent runs in several processes, and this one only stands by.
 func (a *Agent) isActing() bool { return a.replica == nil || a.replica.IsActing() }
 
 // IsUpToDate reports whether the agent may act on a recommendation, which the server may have withdrawn meanwhile.
 //
-// While the watch is not synced, only a rescue is worth that risk. The watch may also be behind without knowing it, as after the process
-// was suspended or when packets are dropped. So before each step of a scale-down, IsUpToDate asks the server whether the target still
-// holds.
+// Recommendations arrive over a watch. While that is interrupted, only a rescue is worth the risk. The watch may also be behind without
+// knowing it, as after the process was suspended or when packets are dropped. So before each step of a scale-down, IsUpToDate asks the
+// server whether it still recommends the same target size.
 func (a *Agent) IsUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bool {
 	isSynced := a.unreachableSince.Load() == nil
 	lowersLimit := model.CPULimitChange(r) < 0
 	if !model.ScalesDown(r) && !lowersLimit {
-		return isSynced || r == nil || model.IsRescue(r)
+		return isSynced || r == nil || model.IsRescue(r) // nil means that there is nothing left to apply.
 	}
 	if !isSynced {
 		return false
@@ -80,6 +80,7 @@ func (a *Agent) IsUpToDate(ctx context.Context, r *tidemarkv1.Recommendation) bo
 	default:
 		a.Monitor.SetWarning("scale-downs", fmt.Errorf("scale-downs wait until the server confirms them: %w", err))
 	}
+	// r has no temporary CPU if the actuator cannot apply that. viewOf treats the server's answer alike, so that the two can be compared.
 	latest := a.viewOf(response.GetRecommendation())
 	if lowersLimit && latest.GetTargetLimits().GetCpuMillis() > r.GetTargetLimits().GetCpuMillis() {
 		return false

@@ -17,7 +17,8 @@ const (
 	reportTimeout = 10 * time.Second
 	// reportSenders is how many reports are sent at once. A busy server delays concurrent reports, to store them with a single insert.
 	reportSenders = 16
-	// progressDelay delays reports of steps, as the next step may follow at once.
+	// progressDelay delays the report of a deferred change, which is often just one step of many. If the next step follows at once, its
+	// report replaces the waiting one.
 	progressDelay = 2 * time.Second
 )
 
@@ -63,7 +64,8 @@ func (r *reports) run(ctx context.Context) {
 		senders.Go(func() { r.sendQueued(ctx) })
 	}
 	senders.Wait()
-	for key := range r.waiting { // those that the server could not take before
+	// The queue drops its delayed entries when it is shut down, so try those reports once more.
+	for key := range r.waiting {
 		r.send(ctx, key)
 	}
 }
@@ -93,15 +95,18 @@ func (r *reports) send(ctx context.Context, key string) {
 	_, err := r.client.ReportScaling(ctx, report)
 	switch status.Code(err) {
 	case codes.OK:
+	// Sending the same report again would not help, so it is dropped.
 	case codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.PermissionDenied:
 		r.logger.WarnContext(ctx, "the server refused a report", "service", report.GetService(), "revision", report.GetRevision(), "error", err)
-	default: // also Unimplemented, which is a proxy's 404
+	// This includes Unimplemented, which gRPC returns when a proxy in front of the server answers 404.
+	default:
 		r.queue.AddRateLimited(key)
 		return
 	}
 	r.queue.Forget(key)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	// A newer report may have replaced this one while it was being sent.
 	if r.waiting[key] == report {
 		delete(r.waiting, key)
 	}

@@ -12,8 +12,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// checkRole waits for the server, and returns an error if it would refuse the agent's reports. It sends an empty report: servers
-// authorize a call before they validate it.
+// checkRole waits for the server, and returns an error if the server would refuse the agent's reports. It finds out by sending an empty
+// report. The server authorizes a call before it validates it, so InvalidArgument means that the token may report.
 func (a *Agent) checkRole(ctx context.Context) error {
 	return wait.PollUntilContextCancel(ctx, minRetry, true, func(ctx context.Context) (bool, error) {
 		calling, cancel := context.WithTimeout(ctx, reportTimeout)

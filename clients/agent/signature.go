@@ -25,11 +25,11 @@ const (
 	minSecret        = 16 // bytes; shorter ones can be guessed
 )
 
-// ErrSignature is in every error of VerifySignature.
+// ErrSignature is wrapped by every error of VerifySignature.
 var ErrSignature = errors.New("the request is not signed by the agent")
 
-// VerifySignature checks that a request comes from an agent that knows the secret, and was signed within the tolerance, of
-// which five minutes are usual. It is for receivers, who pass the header and the body as they came.
+// VerifySignature is for the receiver of an agent's webhook, which passes the header and the body exactly as they arrived. It checks that
+// the request was signed with the secret, at a time that differs from now by at most tolerance. Five minutes is a usual tolerance.
 //
 // In another language: split the header Tidemark-Signature at its commas. One of the parts must be "v1=" and the
 // hexadecimal HMAC-SHA256, keyed with the secret, of the header Tidemark-Timestamp, a full stop, and the body. Compare in

@@ -18,11 +18,11 @@ const sizeInterval = 5 * time.Minute
 // Sizer is an Actuator that can tell how big services are. The agent then tells the server when a service has another size
 // than the server knows, because somebody else has changed it.
 type Sizer interface {
-	// Size returns what a service has, or nil if nobody can say.
+	// Size returns the actual size of a service, or nil if that is unknown.
 	Size(ctx context.Context, service string) (*tidemarkv1.Size, error)
 }
 
-// sizes compares what services have with what the server knows.
+// sizes periodically compares the actual size of each service with the size that the server knows, and reports differences.
 type sizes struct {
 	sizer   Sizer // nil if the actuator cannot tell sizes
 	agent   string
@@ -47,8 +47,8 @@ func newSizes(sizer Sizer, agent string, reports *reports, applied *appliedTarge
 	}
 }
 
-// watch begins to compare the size of a service with its recommendation. A nil recommendation ends that: the service is gone
-// or about to change.
+// watch begins to compare the actual size of a service with the size in its recommendation. A nil recommendation ends the comparisons,
+// because the service is gone or about to change.
 func (s *sizes) watch(service string, r *tidemarkv1.Recommendation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +57,9 @@ func (s *sizes) watch(service string, r *tidemarkv1.Recommendation) {
 		return
 	}
 	size := r.GetCurrent()
-	if model.Differs(size, r.GetTarget()) { // it was applied, and the service has not been evaluated since
+	// The agent watches only services that it need not change. A target that differs from the current size has therefore been applied
+	// already, and the server has not evaluated the service since.
+	if model.Differs(size, r.GetTarget()) {
 		size = r.GetTarget()
 	}
 	s.known[service] = knownSize{r.GetRevision(), size}
@@ -84,19 +86,20 @@ func (s *sizes) run(ctx context.Context) error {
 
 // compare reports the size of a service to the server if it is not the known one.
 func (s *sizes) compare(ctx context.Context, service string, known knownSize) {
-	has, err := s.sizer.Size(ctx, service)
+	actual, err := s.sizer.Size(ctx, service)
 	if err != nil {
 		s.logger.DebugContext(ctx, "cannot read the size of a service", "service", service, "error", err)
 		return
 	}
-	if has == nil || !model.Differs(known.size, has) {
+	if actual == nil || !model.Differs(known.size, actual) {
 		return
 	}
 	s.logger.InfoContext(ctx, "a service was resized outside Tidemark", "service", service,
-		"known", describe(known.size), "has", describe(has))
+		"known", describe(known.size), "has", describe(actual))
+	// The agent skips a target that it remembers as applied. After somebody else's resize, the same target must be applied again.
 	s.applied.forget(service)
 	s.reports.add(&tidemarkv1.ReportScalingRequest{
-		Service: service, Revision: known.revision, Size: has, Agent: s.agent,
+		Service: service, Revision: known.revision, Size: actual, Agent: s.agent,
 		Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED, Message: "its size differs from the recorded one, so it is evaluated again",
 	})
 }

@@ -14,15 +14,16 @@ import (
 // again afterwards. The rest of a size is "lasting". If a target has both a surge and a lasting change, the agent applies the surge first,
 // under a much higher rate limit.
 
-// temporaryRate is how many times MaxChangesPerMinute applies to surges, and again to giving their CPU back. Load comes to many
-// services at once, and these changes restart nothing.
+// temporaryRate multiplies MaxChangesPerMinute to give the rate limit of surges, and the separate one for taking their CPU back. It is high
+// because load comes to many services at once, and these changes restart nothing.
 const temporaryRate = 50
 
-// InPlaceResizer is an Actuator that may be able to change the CPU of pods without restarting them. Others get the recommendations
-// of Kubernetes workloads without temporary CPU. A service outside Kubernetes opts in by sending the signals of CPU instead.
+// InPlaceResizer is an Actuator that may be able to change the CPU of pods without restarting them. Other actuators get the recommendations
+// of Kubernetes workloads without temporary CPU. For a service outside Kubernetes the actuator does not matter. Such a service opts in to
+// temporary CPU by sending signals about its CPU, which are events for which the server evaluates it at once.
 type InPlaceResizer interface {
 	Actuator
-	// AppliesTemporaryCPU reports whether it does.
+	// AppliesTemporaryCPU reports whether the actuator really changes CPU in place.
 	AppliesTemporaryCPU() bool
 }
 
@@ -32,7 +33,8 @@ func (a *Agent) appliesTemporaryCPU() bool {
 }
 
 // viewOf returns a recommendation as the actuator should see it: without temporary CPU, unless the actuator can apply that. The agent
-// cannot leave this to the server, which always includes temporary CPU in the answer of GetRecommendation and in a Restarter's watch.
+// cannot leave this to the server. The server always includes temporary CPU in the answer of GetRecommendation, and in the watch of an
+// actuator that restarts replicas to lower their memory (a Restarter).
 func (a *Agent) viewOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if a.appliesTemporaryCPU() || r.GetWorkload() == nil {
 		return r
@@ -45,8 +47,9 @@ func isOnlyTemporary(r *tidemarkv1.Recommendation) bool {
 	return r.GetLastingCpu() != nil && !model.HasChange(model.Lasting(r)) && !model.ChangesGroups(r)
 }
 
-// surgeOf returns the part of a recommendation that adds CPU for a surge, or nil. If the target also changes memory, replicas or groups,
-// the result is a copy without those changes, because they have to wait for the rate limit of ordinary changes.
+// surgeOf returns the part of a recommendation that adds CPU for a surge, or nil. If the target also changes memory, replicas or groups
+// (further sets of replicas beside the service), the result is a copy without those changes, because they have to wait for the rate limit
+// of ordinary changes. A rescue, which is an urgent lasting raise, goes ahead of surges and is not split.
 func surgeOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if !model.IsSurge(r) || model.IsRescue(r) {
 		return nil
@@ -82,6 +85,8 @@ func (a *Agent) afterSurge(whole, surge *tidemarkv1.Recommendation, err error) e
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	// Clearing s.surge makes the next attempt apply the whole target. A newer recommendation may have arrived meanwhile. Its surge is
+	// cleared only if it is the same as the one that has just been applied.
 	switch s := a.services[whole.GetService()]; {
 	case isApplied && sameChange(surge, s.surge):
 		s.surge, s.appliedSurge = nil, surge

@@ -20,7 +20,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// Webhook posts each recommendation as JSON.
+// Webhook is an Actuator that posts each recommendation as JSON to a receiver, which resizes the service to the recommendation's target.
 //
 // A status of 2xx means that the service has its target. 409 with Retry-After means that the change is still in progress. 409
 // without it and 422 refuse the recommendation for good. After any other answer, or none, it is posted again, respecting
@@ -36,7 +36,8 @@ type Webhook struct {
 	Timeout time.Duration
 	// Transport sends the requests. By default it is http.DefaultTransport. Redirects are never followed.
 	Transport http.RoundTripper
-	// TemporaryCPU says that the receiver changes the CPU of pods in place. See InPlaceResizer.
+	// TemporaryCPU says that the receiver changes the CPU of pods in place. Only then do its targets for pods include temporary CPU, which
+	// is added for a surge of load and taken back afterwards.
 	TemporaryCPU bool
 }
 
@@ -95,7 +96,9 @@ func (w *Webhook) Apply(ctx context.Context, r *tidemarkv1.Recommendation) (*tid
 func idempotencyKey(r *tidemarkv1.Recommendation) string {
 	t, since := r.GetTarget(), r.GetLastChange().GetChangeTime().AsTime().UnixMicro()
 	if !movesChangeTime(r) {
-		since = r.GetRevision() // A receiver would otherwise take tomorrow's step to the same size for a repetition.
+		// The time of the last change will stay the same, so the revision takes its place. A receiver would otherwise take tomorrow's
+		// change to the same size for a repetition of today's.
+		since = r.GetRevision()
 	}
 	key := fmt.Sprintf("%s@%d/%d-%d-%d", r.GetService(), since, t.GetCpuMillis(), t.GetMemoryBytes(), targetReplicas(r))
 	if model.CPULimitChange(r) != 0 {
@@ -108,8 +111,8 @@ func idempotencyKey(r *tidemarkv1.Recommendation) string {
 }
 
 // movesChangeTime reports whether applying a recommendation will update a time that idempotencyKey uses. It will not for temporary CPU and
-// for routine steps that follow the load, which do not count as the service's last change. Nor will it for a resize of a group, whose time
-// covers only its replicas.
+// for routine changes, in which a request only follows the usage: neither counts as the service's last change. Nor will it for a resize of
+// a group, which is a further set of replicas beside the service. A group's time changes only with its number of replicas.
 func movesChangeTime(r *tidemarkv1.Recommendation) bool {
 	followsLoad := func(a *tidemarkv1.Adjustment) bool { return a.GetTemporary() || a.GetCause() == reason.Routine }
 	isResized := func(g *tidemarkv1.Group) bool {
@@ -139,7 +142,7 @@ func checkResponse(response *http.Response, answer []byte) error {
 // retryAfter returns the delay in a Retry-After header, which has seconds or a date, and at most a day. It is 0 only without that header.
 func retryAfter(header http.Header) time.Duration {
 	const longest = 24 * time.Hour
-	value, delay := header.Get("Retry-After"), laterDelay
+	value, delay := header.Get("Retry-After"), laterDelay // laterDelay is the default for a value that cannot be parsed.
 	if value == "" {
 		return 0
 	}

@@ -14,13 +14,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// PrintAdvice prints the advice for autoscalers as a Kustomize component, with a JSON patch for each HorizontalPodAutoscaler or
-// ScaledObject. A merge patch would replace the whole list of metrics.
+// PrintAdvice prints the advice for autoscalers, which is a better minimum of replicas or a better CPU target. The output is a Kustomize
+// component, with a JSON patch for each HorizontalPodAutoscaler or ScaledObject. A merge patch would replace the whole list of metrics.
 func (e *Export) PrintAdvice(ctx context.Context, server Server) error {
 	recommendations, err := e.read(ctx, server)
 	if err != nil {
 		return err
 	}
+	// Drop the services without an evaluation or with an ambiguous name. The selection in which usable records them is not needed here.
 	if recommendations, err = e.usable(&selection{}, recommendations); err != nil {
 		return err
 	}
@@ -29,6 +30,7 @@ func (e *Export) PrintAdvice(ctx context.Context, server Server) error {
 		e.note("There is no advice for an autoscaler.")
 		return nil
 	}
+	// A patch cannot name its cluster, so all services have to be in the same one.
 	if err := e.checkOnePlace(manifest.NewEntries(recommendations)); err != nil {
 		return err
 	}
@@ -53,6 +55,7 @@ func (e *Export) PrintAdvice(ctx context.Context, server Server) error {
 	if err := manifest.Print(e.Stdout, []manifest.Document{{Comments: comments, Object: component}}); err != nil {
 		return err
 	}
+	// With --check, the export fails if there is anything to do.
 	if e.Check {
 		return fmt.Errorf("there is advice for %s of the autoscalers", phrase.Number(len(patches)))
 	}
@@ -85,12 +88,13 @@ type operation struct {
 // one.
 type scaler struct {
 	kind, name  string
-	cpuIndex    int64 // among its metrics or triggers
-	ofContainer bool
+	cpuIndex    int64 // the index of CPU among its metrics or triggers
+	ofContainer bool  // the CPU metric is that of one container (containerResource), and not of the pod
 }
 
 const scaledObject = "ScaledObject"
 
+// scalerOf returns the autoscaler of a service, as the labels of its recommendation describe it.
 func scalerOf(r *tidemarkv1.Recommendation) scaler {
 	labels := r.GetLabels()
 	s := scaler{

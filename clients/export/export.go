@@ -40,7 +40,7 @@ type Export struct {
 	All              bool             // also export the sizes that stay as they are
 	Check            bool             // fail if a change is due, and change no file
 	OmitNamespace    bool             // from patches
-	Operators        []*operator.Kind // beyond those that are built in
+	Operators        []*operator.Kind // the custom resources of operators, beyond those that are built in
 
 	Stdout io.Writer // for the result
 	Stderr io.Writer // for notes on what is left out
@@ -52,8 +52,9 @@ type selection struct {
 	due             int      // how many of the chosen services change
 	leftOut         int      // how many of the chosen services cannot be changed by a patch
 	withoutRequests []string // the services whose missing requests are left out
-	withheld        int      // how many services have a change that is forbidden
+	withheld        int      // how many services have a change that the policy or doubtful data forbid
 
+	// These are left out because several workloads have their name, or because their evaluation is pending or has failed.
 	colliding, unevaluated []*tidemarkv1.Recommendation
 }
 
@@ -79,14 +80,16 @@ func (e *Export) selectServices(ctx context.Context, server Server) (*selection,
 	return s, nil
 }
 
-// read returns the recommendations of the selected services. It fails if there is none, or a misspelled name would pass every check.
+// read returns the recommendations of the selected services. It fails if there is none, because a misspelled name would otherwise pass
+// every check.
 func (e *Export) read(ctx context.Context, server Server) (selected []*tidemarkv1.Recommendation, err error) {
 	for r, err := range server.Recommendations(ctx, &tidemarkv1.Filter{Services: e.Services, LabelSelector: e.Selector, AllContainers: true}) {
 		if err != nil {
 			return nil, err
 		}
 		if model.IsPool(r.GetLabels()) {
-			continue // A DaemonSet has one template, which gets the size for all its pods.
+			// This is only the part of a DaemonSet in one node pool. The DaemonSet has one template, which gets the size for all its pods.
+			continue
 		}
 		if report.IsInNamespaces(r, e.Namespaces) && (e.Cluster == "" || e.Cluster == r.GetWorkload().GetCluster()) {
 			selected = append(selected, r)
@@ -123,7 +126,8 @@ func (e *Export) usable(s *selection, all []*tidemarkv1.Recommendation) (usable 
 	return usable, nil
 }
 
-// choose returns the entries to print, and how many of them change. Under --all, a change below --min-change is not made.
+// choose returns the entries to print, and how many of them change. Under --all, a service whose change is below --min-change is printed
+// with its current size.
 func (e *Export) choose(entries []manifest.Entry) (chosen []manifest.Entry, due int) {
 	for _, entry := range entries {
 		switch change := entry.Change(); {
@@ -136,7 +140,8 @@ func (e *Export) choose(entries []manifest.Entry) (chosen []manifest.Entry, due 
 	return chosen, due
 }
 
-// noteOutOfScope names the services that agents skip, because their source may have pointed at the workload of another tenant.
+// noteOutOfScope warns about the services whose workload is outside the namespaces or the cluster of the token that has reported them.
+// Agents skip those, because one team could otherwise have the workload of another team resized by reporting false usage for it.
 func (e *Export) noteOutOfScope(entries []manifest.Entry) {
 	var services []string
 	for _, entry := range entries {

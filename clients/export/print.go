@@ -10,7 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
 )
 
-// This file has the exports that only print sizes, as Kustomize patches or as Helm values. They need no repository.
+// This file has the exports that only print sizes, as Kustomize patches or as Helm values. They need no repository. A service is one
+// container of a workload. Its change is "due" if it reaches --min-change. With --check (e.Check), an export fails if a change is due, and
+// with --all (e.All) it also prints the sizes that stay as they are.
 
 // PrintPatches prints a Kustomize patch for each object that should change.
 func (e *Export) PrintPatches(ctx context.Context, server Server) error {
@@ -49,6 +51,7 @@ func (e *Export) print(s *selection, documents []manifest.Document) error {
 	if s.due > 0 && e.Check {
 		return fmt.Errorf("a change is due for %s of the services", phrase.Number(s.due))
 	}
+	// Under --all the output should have every size, so say if some services cannot be expressed as a patch.
 	if e.All && s.leftOut > 0 {
 		e.note("No patch has the size of %s of the services: put that into their manifests yourself.", phrase.Number(s.leftOut))
 	} else if s.due == 0 && len(s.withoutRequests) == 0 {
@@ -57,7 +60,7 @@ func (e *Export) print(s *selection, documents []manifest.Document) error {
 	return e.checkRequests(s.withoutRequests)
 }
 
-// noteDeepCuts warns about the services of which a limit falls by more than half.
+// noteDeepCuts warns about the services whose CPU or memory limit falls by more than half. Such a limit may be too low for startup.
 func (e *Export) noteDeepCuts(entries []manifest.Entry) {
 	var services []string
 	for _, entry := range entries {

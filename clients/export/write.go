@@ -32,11 +32,11 @@ type Target struct {
 	Path        string   // a directory or a file in a repository
 	Environment string   // what the repository calls the cluster, if it deploys to several
 	Roots       []string // the files and directories from which the cluster is deployed, or none
-	Engines     []string // files that describe further engines, whose memory settings are kept
+	Engines     []string // files that describe further runtimes like the JVM, whose memory settings a size must respect
 	DryRun      bool     // print the diff, and change no file
 }
 
-// Write changes the files of the services for which a change is due, and prints the text for a pull request.
+// Write edits the files of the services whose change is large enough to export, and prints the text for a pull request.
 func (e *Export) Write(ctx context.Context, server Server, target Target) error {
 	s, err := e.selectServices(ctx, server)
 	if err != nil {
@@ -63,6 +63,7 @@ func (e *Export) Write(ctx context.Context, server Server, target Target) error 
 		Operators: e.Operators, Engines: described, AllAmounts: e.All, Environment: target.Environment,
 		PastSizes: func(ctx context.Context, service string) []kube.Resources { return pastSizes(ctx, server, service) },
 	}
+	// The placement has the new content of each file, and says which services change and which are left out. Nothing is saved yet.
 	placement, err := placer.Place(ctx, repository, s.Services)
 	if err != nil {
 		return fmt.Errorf("%w; no file has been changed", err)
@@ -94,7 +95,8 @@ func (e *Export) Write(ctx context.Context, server Server, target Target) error 
 	return cmp.Or(e.checkPlacement(placement, target), e.checkRequests(s.withoutRequests))
 }
 
-// checkPlacement returns the error with which the export ends, or nil.
+// checkPlacement returns the error with which the export ends, or nil. It fails if the repository shows no sign of any selected service
+// (IsForeign), and under --check if anything should change.
 func (e *Export) checkPlacement(placement *manifest.Placement, target Target) error {
 	switch {
 	case placement.IsForeign && len(placement.Untracked) > 0:
@@ -144,7 +146,8 @@ func pastSizes(ctx context.Context, server Server, service string) (sizes []kube
 	return sizes
 }
 
-// printDiffs prints changes so that git apply takes them. YAML allows no control characters, so only the names need escapes.
+// printDiffs prints changes in the format of git apply. printable.Line escapes control characters for the terminal. YAML allows none, so
+// only the names of the files need that.
 func printDiffs(out io.Writer, changes []gitops.Change) error {
 	for _, change := range changes {
 		diff, err := manifest.Diff(change)

@@ -13,8 +13,13 @@ import (
 )
 
 // This file computes the Applications that an ApplicationSet of Argo CD makes, without access to Argo CD. Each generator gives sets of
-// parameters, and each set fills the template once. Where the repository does not have all that a generator needs, the result includes a
-// Problem. That keeps edits out of the files that the unknown Applications may use.
+// parameters, and each set fills the template once. The result is a request to render each source of each Application.
+//
+// Where the repository does not have all that a generator needs, the result includes a Problem. A Problem lists the files that the unknown
+// Applications may use, and the export does not edit those.
+//
+// The generator "clusters" is special, as only Argo CD knows its clusters. It gives one set of parameters that stands for any cluster
+// (isForAnyCluster). discover adds a set for each cluster that the paths suggest, such as prod if envs/prod fits envs/{{name}}.
 
 // maxApplications bounds the Applications of one set.
 const maxApplications = 5000
@@ -28,6 +33,7 @@ type expansion struct {
 	unknown string // why the repository does not show all Applications, or ""
 }
 
+// changesDeployment matches a templatePatch that touches a field which decides what an Application deploys.
 var changesDeployment = regexp.MustCompile(`source|destination|ignoreDifferences`)
 
 // applicationSetRequests returns a request to render each source of each Application of a set. If the repository does not show which
@@ -48,7 +54,7 @@ func (r *Rendering) applicationSetRequests(set *Object) (requests []request, pro
 			paths = append(paths, pathsNamedBy(application)...)
 		}
 		if len(requests) > maxRoots {
-			break // The export ends.
+			break // The caller fails the export when it sees this many requests.
 		}
 	}
 	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
@@ -61,7 +67,9 @@ func (r *Rendering) applicationSetRequests(set *Object) (requests []request, pro
 		included = append(included, r.repository.matchesOf(template)...)
 	}
 	problem := r.withPaths(cannotRender("the "+set.String(), x.unknown), included...)
-	for _, name := range set.Files() { // Its inline values and patches are for all of its Applications.
+	// The set's inline values and patches serve all its Applications, also the unknown ones. So the file with the set must not be edited
+	// either.
+	for _, name := range set.Files() {
 		if content, _ := r.Read(name); strings.Contains(string(content), "ApplicationSet") {
 			problem.mayInclude[name] = true
 		}
@@ -85,7 +93,8 @@ func (r *Rendering) requestsFor(set *Object, application map[string]any, values 
 		}
 		q.id += " " + q.cluster
 	}
-	// Argo CD deploys nothing to a cluster that lacks its directory, or a file of values that it needs.
+	// Argo CD deploys nothing to a cluster that lacks the chart's directory, or a required file of values. So drop the request that stands
+	// for all other clusters if such a path still has a placeholder: the clusters whose paths exist have requests of their own.
 	isUnbound := func(l layer) bool { return !l.IsOptional && placeholders.MatchString(l.File) }
 	return slices.DeleteFunc(requests, func(q request) bool {
 		if q.release == nil || !values.isForAnyCluster() {
@@ -101,7 +110,8 @@ func (r *Rendering) requestsFor(set *Object, application map[string]any, values 
 func (x *expansion) checkExpressions(application map[string]any, generated parameters) {
 	names := append(pathsNamedBy(application), Text(application, "spec", "destination", "namespace"))
 	uses := placeholders.FindAllString(strings.Join(names, "\n"), -1)
-	if generated.isForAnyCluster() { // The paths that fit have Applications of their own.
+	// The name or a label of the cluster is no problem, because discover has made an Application for each existing path that fits.
+	if generated.isForAnyCluster() {
 		uses = slices.DeleteFunc(uses, func(use string) bool { return clusterName.MatchString(use) || clusterLabel.MatchString(use) })
 	}
 	if len(uses) > 0 {
@@ -136,7 +146,8 @@ func (x *expansion) limit(all []parameters) []parameters {
 	return all
 }
 
-// generate returns the parameters of a generator. One that depends on something outside the repository gives one Application without any.
+// generate returns the sets of parameters of a generator. If the generator depends on something outside the repository, such as pull
+// requests, the result is one empty set, and x.unknown is set.
 func (x *expansion) generate(generator map[string]any) (all []parameters) {
 	for _, kind := range slices.Sorted(maps.Keys(generator)) {
 		spec := Map(generator, kind)
@@ -176,10 +187,12 @@ func (x *expansion) matrix(generators []any) (all []parameters) {
 	}
 	var firsts []parameters
 	for _, generated := range x.limit(x.generate(Map(generators[0]))) {
+		// The last set that discover returns stands for all clusters without a path of their own. It is needed only if the second generator
+		// has a path without placeholders, which every cluster gets.
 		found := x.discover(generated, pathsFor)
 		isForAll := slices.ContainsFunc(pathsFor(generated), func(name string) bool { return !placeholders.MatchString(name) })
 		if len(found) > 1 && !isForAll {
-			found = found[:len(found)-1] // The second generator finds nothing for any other cluster.
+			found = found[:len(found)-1] // The second generator finds nothing for those clusters.
 		}
 		firsts = x.limit(append(firsts, found...))
 	}
@@ -195,6 +208,7 @@ func (x *expansion) matrix(generators []any) (all []parameters) {
 	return x.limit(all)
 }
 
+// directories implements the generator "git" for directories. Each matching directory gives one set of parameters.
 func (x *expansion) directories(git map[string]any) (all []parameters) {
 	var included, excluded []string
 	for _, item := range Items(git, "directories") {
@@ -215,6 +229,7 @@ func (x *expansion) directories(git map[string]any) (all []parameters) {
 	return all
 }
 
+// files implements the generator "git" for files. Each matching file gives one set of parameters, or one for each item if it is a list.
 func (x *expansion) files(git map[string]any) (all []parameters) {
 	var included, excluded []*regexp.Regexp
 	for _, item := range Items(git, "files") {
@@ -273,7 +288,7 @@ func pathParameters(git map[string]any, directory string) parameters {
 	return values.with("values", values.fill(git["values"]))
 }
 
-// with adds the scalars of a tree, by their keys behind a prefix.
+// with adds the scalars of some decoded YAML under dotted names that begin with a prefix, such as values.image.tag.
 func (p parameters) with(prefix string, tree any) parameters {
 	if text, ok := Scalar(tree); ok {
 		p[prefix] = text
@@ -297,6 +312,7 @@ func (p parameters) fill(template any) any {
 }
 
 func (p parameters) fillOnce(template any) any {
+	// These limits keep a hostile template from filling the memory.
 	const longestText = 64 << 10
 	const longestValue = 1 << 10
 	return replaceTexts(template, func(text string) string {
@@ -304,7 +320,8 @@ func (p parameters) fillOnce(template any) any {
 			return text
 		}
 		return placeholders.ReplaceAllStringFunc(text, func(placeholder string) string {
-			if value, ok := p[placeholder]; ok { // bind has derived the value of this whole expression from a path.
+			// For a cluster that was discovered from a path, the whole expression, such as {{metadata.labels.env}}, is the key.
+			if value, ok := p[placeholder]; ok {
 				return value
 			}
 			match := parameterUse.FindStringSubmatch(placeholder)

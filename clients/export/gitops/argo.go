@@ -28,7 +28,8 @@ func sourcesOf(application map[string]any) []any {
 	return []any{Get(application, "spec", "source")}
 }
 
-// withOverrides returns a source with the parameters that files in its directory override, and those files.
+// withOverrides merges the files .argocd-source.yaml and .argocd-source-APPLICATION.yaml of a directory into a source, as Argo CD does. It
+// also returns the files that it has read.
 func (r *Rendering) withOverrides(source any, directory, application string) (any, map[string]bool) {
 	reading := r.newReading()
 	for _, base := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
@@ -41,7 +42,8 @@ func (r *Rendering) withOverrides(source any, directory, application string) (an
 
 var argoVariable = regexp.MustCompile(`\$\{ARGOCD_\w+\}|\$ARGOCD_\w+`)
 
-// withVariables returns a source in whose files of values and parameters the variables of Argo CD are replaced, as far as they are known.
+// withVariables replaces Argo CD's variables, such as $ARGOCD_APP_NAME, in the helm.valueFiles and helm.parameters of a source. Unknown
+// variables stay as they are.
 func withVariables(source any, application map[string]any) any {
 	if Map(source, "helm") == nil {
 		return source
@@ -54,6 +56,7 @@ func withVariables(source any, application map[string]any) any {
 	fields := map[string]any{"valueFiles": Get(source, "helm", "valueFiles"), "parameters": Get(source, "helm", "parameters")}
 	return mergeValues(Map(source), map[string]any{"helm": replaceTexts(fields, func(text string) string {
 		return argoVariable.ReplaceAllStringFunc(text, func(use string) string {
+			// 253 is the length of the longest name in Kubernetes. A longer value in many places could fill the memory.
 			if value := values[strings.Trim(use, "${}")]; value != "" && len(value) <= 253 {
 				return value
 			}
@@ -62,7 +65,8 @@ func withVariables(source any, application map[string]any) any {
 	})})
 }
 
-// argoRequests returns what an Application deploys. The URL of this repository is unknown, so a path that exists here counts as its own.
+// argoRequests returns a request to render each source of an Application. The export cannot be sure under which URL Argo CD knows this
+// repository. So it ignores repoURL, and takes a path that exists here to be meant.
 func (r *Rendering) argoRequests(application map[string]any) (requests []request) {
 	name, destination := Text(application, "metadata", "name"), Map(application, "spec", "destination")
 	for i, source := range sourcesOf(application) {
@@ -71,7 +75,7 @@ func (r *Rendering) argoRequests(application map[string]any) (requests []request
 			cluster: Text(destination, "name"), defaultNamespace: Text(destination, "namespace"),
 		}
 		if directory, ok := r.repository.directory(Text(source, "path")); ok && Text(source, "path") != "" {
-			q.source = directory
+			q.source = directory // q.source stays empty for a path of another repository.
 			source, q.inputs = r.withOverrides(source, directory, name)
 		}
 		source = withVariables(source, application)
@@ -85,7 +89,8 @@ func (r *Rendering) argoRequests(application map[string]any) (requests []request
 			q.release.Namespace = cmp.Or(q.release.Namespace, q.defaultNamespace)
 			q.id += fmt.Sprintf(" %q", q.release.valuesFiles())
 		case q.source == "", hasKustomization && Get(source, "directory") == nil:
-			// A plugin may do anything, but those for a kustomization build it, and then add charts or secrets.
+			// This is a kustomization, or a path of another repository, of which only the patches are known. A source with a plugin is
+			// treated alike. A plugin may do anything, but those for a kustomization usually build it, and then add charts or secrets.
 			q.path, q.settings = q.source, argoSettings(Map(source, "kustomize"))
 		default:
 			q.files = r.manifestsIn(q.source, Map(source, "directory"))
@@ -109,7 +114,8 @@ func argoSettings(kustomize map[string]any) settings {
 	return s
 }
 
-// chartRequestOf returns the release of a source. The directory is that of its chart, or "" if that is not in the repository.
+// chartRequestOf describes the Helm release of a source. Its layers of values are in Argo CD's order, in which the later ones win: files,
+// inline values, parameters. directory is that of the chart, or "" if the chart is not in the repository.
 func (r *Rendering) chartRequestOf(source any, directory, application string) *chartRequest {
 	helm := Map(source, "helm")
 	q := &chartRequest{
@@ -121,6 +127,7 @@ func (r *Rendering) chartRequestOf(source any, directory, application string) *c
 		q.Directory = directory
 	}
 	for _, name := range r.valuesFilesOf(texts(helm, "valueFiles"), directory) {
+		// A name with a variable, or a URL, may exist for Argo CD although it is not found here. It must not be skipped as missing.
 		isKnown := !anyVariable.MatchString(name) && !strings.Contains(name, ":")
 		q.Layers = append(q.Layers, layer{File: name, IsOptional: isKnown && Text(helm, "ignoreMissingValueFiles") == "true"})
 	}
@@ -132,7 +139,9 @@ func (r *Rendering) chartRequestOf(source any, directory, application string) *c
 	for _, entry := range Items(helm, "parameters") {
 		q.Layers = append(q.Layers, layer{Parameter: Text(entry, "name"), Value: Text(entry, "value"), IsString: Text(entry, "forceString") == "true"})
 	}
-	if Get(source, "plugin") == nil && Get(source, "directory") == nil { // Argo CD refuses the field helm beside those.
+	// If the release has no values yet, addTags lets the caller find out that it can add some to this source. That is not possible beside
+	// plugin or directory, because Argo CD refuses the field helm there.
+	if Get(source, "plugin") == nil && Get(source, "directory") == nil {
 		q.addTags(Map(source))
 	}
 	q.HasUnknownValues = Get(source, "plugin") != nil || Get(helm, "fileParameters") != nil
@@ -165,7 +174,8 @@ func valuesPath(entry, chart string) string {
 	switch {
 	case isURL(entry):
 		return withoutLogin(entry)
-	case strings.HasPrefix(entry, "$") && !strings.HasPrefix(strings.TrimLeft(entry, "${"), "ARGOCD_"): // It begins at the top of another source.
+	// An entry such as $values/prod.yaml begins at the top of the source whose ref is "values".
+	case strings.HasPrefix(entry, "$") && !strings.HasPrefix(strings.TrimLeft(entry, "${"), "ARGOCD_"):
 		_, name, _ := strings.Cut(entry, "/")
 		return path.Clean(name)
 	case chart == "":
@@ -186,7 +196,8 @@ func (r *Rendering) filesMatching(pattern string) []string {
 	})
 }
 
-// manifestsIn returns the files that Argo CD reads from a plain directory. The list is not nil.
+// manifestsIn returns the files that Argo CD reads from a plain directory. The list is never nil, because a request with nil files would be
+// built with Kustomize.
 func (r *Rendering) manifestsIn(directory string, options map[string]any) []string {
 	include, exclude := globPattern(cmp.Or(Text(options, "include"), "*")), globPattern(Text(options, "exclude"))
 	names := []string{}

@@ -12,10 +12,10 @@ import (
 // installed in such a way. So a chart that nothing here installs counts as a release. So does each file such as values-prod.yaml that no
 // known release uses.
 
-// defaultEnvironment is the name for a chart without any of its files of values.
+// defaultEnvironment is the environment of the release that gets only the chart's defaults, and no file such as values-prod.yaml.
 const defaultEnvironment = "default"
 
-// commonNames are those of values that all environments get before their own.
+// commonNames are the names, as in values-common.yaml, of files that all environments get before their own values.
 var commonNames = []string{"base", "common", "default", "defaults", "global", "shared"}
 
 // IsPartOfChart reports whether a file means something only to the chart around it.
@@ -28,7 +28,8 @@ func (r *Repository) IsPartOfChart(name string) bool {
 	return relative == "values.yaml" || strings.HasPrefix(relative, "templates/")
 }
 
-// installableCharts returns the directories of the charts that can be a release. Those that may install others come first.
+// installableCharts returns the directories of the charts that can be a release: no examples, subcharts or libraries. Charts that make
+// objects of Flux or Argo CD ("deployers") come first, because they may install the others, which then need no assumed release.
 func (r *Rendering) installableCharts() []string {
 	var deployers, others []string
 	for _, name := range r.repository.files {
@@ -48,8 +49,9 @@ func (r *Rendering) installableCharts() []string {
 	return append(deployers, others...)
 }
 
-// assumedStarts returns the assumed releases of a chart: one for each environment's file of values, and perhaps one with only the defaults.
-// reached has the files that known deployments read, and those get no assumed release.
+// assumedStarts returns the assumed releases of a chart, each as a start, which is an entry point from which the repository is rendered.
+// There is one for each environment's file of values, and perhaps one with only the defaults. reached has the files that known deployments
+// read, and those files get no assumed release.
 func (r *Rendering) assumedStarts(directory string, files []valuesFile, reached map[string]bool) (starts []start) {
 	var common []layer
 	for _, file := range files {
@@ -65,6 +67,7 @@ func (r *Rendering) assumedStarts(directory string, files []valuesFile, reached 
 	metadata, c := path.Join(directory, "Chart.yaml"), r.chartIn(directory)
 	mayBeMistaken := len(starts) > 0 && !c.makesDeployers
 	if !reached[metadata] || mayBeMistaken {
+		// The file Chart.yaml identifies the release that has no values of an environment.
 		defaults := start{file: metadata}
 		if len(starts) > 0 {
 			defaults.environment = defaultEnvironment
@@ -81,8 +84,8 @@ func (r *Rendering) assumedStarts(directory string, files []valuesFile, reached 
 	return starts
 }
 
-// isCommon reports whether a file such as values-common.yaml is for all environments. The exception is a chart that makes objects of Flux
-// or Argo CD: if the file has its own name as a value, as in "env: global", it is an environment itself.
+// isCommon reports whether a file such as values-common.yaml is for all environments. There is one exception, in a chart that makes objects
+// of Flux or Argo CD. If values-global.yaml has a value such as "env: global", then global is an environment itself.
 func (r *Rendering) isCommon(directory, name, environment string) bool {
 	if !slices.Contains(commonNames, environment) {
 		return false
@@ -96,7 +99,8 @@ func (r *Rendering) isCommon(directory, name, environment string) bool {
 	return true
 }
 
-// releaseName returns the name that an assumed release most likely has.
+// releaseName returns the name that an assumed release most likely has. It chooses among the chart's releases that run in the cluster: the
+// only one, or the only one that has the environment in its name, such as web-prod. Otherwise it takes the name of the chart.
 func (r *Rendering) releaseName(c *chart, environment string) string {
 	names := r.repository.ReleaseNames[c.name]
 	if len(names) == 1 {

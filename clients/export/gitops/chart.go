@@ -33,33 +33,34 @@ type chart struct {
 	files     []chartFile
 	err       error // why the list is incomplete
 
-	// These say what its templates mention.
+	// These say what the templates mention. readsResources is for a value whose name ends in "resources", makesDeployers for a kind of Flux
+	// or Argo CD that deploys something, and runsValues for the function tpl, which runs a value as a template.
 	readsResources, makesDeployers, runsValues bool
 	filePrefixes                               []string // the beginnings of the names that they may read through .Files
 
-	entries int
-	open    []string // the directories that are being listed
+	entries int      // how many files and directories have been seen, for maxChartEntries
+	open    []string // the directories that are being listed, to detect cycles
 }
 
 // chartFile is a file of a chart.
 type chartFile struct {
-	name string // as Helm knows it
-	own  string // within its chart or subchart
+	name string // within the outermost chart, such as charts/redis/values.yaml
+	own  string // within its own chart or subchart, such as values.yaml
 	path string // in the repository, without links
 	role fileRole
-	keys []string // lead to the values of the subchart that has the file
+	keys []string // the keys under which its subchart has its values, such as [redis]
 
-	isUntracked bool // it is the archive of a dependency
+	isUntracked bool // it is the archive of a dependency, which Git does not track
 }
 
 type fileRole int
 
 const (
 	dataFile     fileRole = iota // Only .Files shows it to a template.
-	metadataFile                 // Helm reads it, and it has no amounts.
+	metadataFile                 // Helm reads it, and it has no requests or limits to edit.
 	templateFile
 	manifestFile // It is a template without placeholders.
-	defaultsFile
+	defaultsFile // It is a values.yaml.
 )
 
 // isChart reports whether a directory of the repository is a chart.
@@ -67,7 +68,7 @@ func (r *Rendering) isChart(directory string) bool {
 	return directory != "" && r.repository.has(path.Join(directory, "Chart.yaml"))
 }
 
-// chartAround returns the directory of the innermost chart that has a path, or "".
+// chartAround returns the directory of the innermost chart that contains a path, or "".
 func (r *Repository) chartAround(name string) string {
 	for name != "." {
 		name = path.Dir(name)
@@ -94,12 +95,14 @@ func (r *Rendering) chartIn(directory string) *chart {
 type chartLister struct {
 	*Rendering
 	*chart
-	prefix  string // of their names
-	keys    []string
+	prefix  string   // where this chart is within the outermost one, such as charts/redis
+	keys    []string // as in chartFile
 	ignored *ignore.Rules
 	added   map[string]bool // the names of its subcharts
 }
 
+// addChart adds the files of the chart in a directory: first its dependencies with a file:// URL, then its own files, and then the archives
+// that helm dependency build has downloaded.
 func (l *chartLister) addChart(directory string) (err error) {
 	reading := l.newReading()
 	rules, _ := reading.read(path.Join(directory, ignore.HelmIgnore)) // The file is optional.
@@ -140,7 +143,8 @@ func (l *chartLister) addSubchart(directory, name string) error {
 		return nil
 	}
 	if name != path.Base(name) || name == "." || name == ".." {
-		// Helm would take its files for those of another chart, whose templates could then read its archives as plain files.
+		// A name such as ../other would put the dependency's files into another chart. The templates of that chart could then read the
+		// dependency's untracked archives as plain files.
 		return fmt.Errorf("its dependency %.100q has no valid name", name)
 	}
 	if len(l.keys) == deepest {
@@ -151,7 +155,7 @@ func (l *chartLister) addSubchart(directory, name string) error {
 	return inner.addChart(directory)
 }
 
-// addDirectory adds a directory of the repository, which has a name within the chart.
+// addDirectory adds the files below a directory of the repository. name is the path of that directory within the chart.
 func (l *chartLister) addDirectory(directory, name string) error {
 	if slices.Contains(l.open, directory) {
 		return fmt.Errorf("%s includes itself", directory)
@@ -203,10 +207,12 @@ func (l *chartLister) addEntry(entry, name string) error {
 	return nil
 }
 
-// addFile completes a file that has its path and its own name, and adds it.
+// addFile adds a file of which only own and path are set, and fills in the other fields.
 func (l *chartLister) addFile(file chartFile) {
 	if path.Dir(file.own) == "charts" && l.added[archiveVersion.ReplaceAllString(path.Base(file.own), "")] {
-		return // It is a copy of a directory, and the next build replaces it.
+		// This is the archive of a subchart that has been added from its directory. The next helm dependency build replaces the archive, so
+		// the directory counts.
+		return
 	}
 	file.name, file.role, file.keys = path.Join(l.prefix, file.own), l.classify(file.own, file.path), l.keys
 	l.files = append(l.files, file)
@@ -222,10 +228,11 @@ var (
 // shows reports whether a template may read a file through .Files. Other data files are not passed to Helm. A chart's directory often has
 // the values of all environments, and an edit of one of those would otherwise cause all environments to be rendered again.
 func (c *chart) shows(file chartFile) bool {
+	// With tpl, a value may name any file, so every file counts if the templates use .Files at all.
 	return slices.ContainsFunc(c.filePrefixes, func(prefix string) bool { return c.runsValues || strings.HasPrefix(file.own, prefix) })
 }
 
-// classify returns the role of a file, and notes what it mentions.
+// classify returns the role of a file. For a template, it also records in the chart what the template mentions.
 func (l *chartLister) classify(name, resolved string) fileRole {
 	switch {
 	case name == "values.yaml":
@@ -255,7 +262,8 @@ func (l *chartLister) classify(name, resolved string) fileRole {
 
 var anyDeployerKind = regexp.MustCompile(`kind: *["']?(Application|ApplicationSet|Kustomization|HelmRelease)\b`)
 
-// load reads the files of a chart that its templates can use.
+// load reads the files of a chart that its templates can use. It records them in r.files and r.visible, so that an edit of one causes the
+// chart to be rendered again. r.replaced has the edits that are being tried, which take the place of the content on the disk.
 func (r *reading) load(c *chart) (files []helmchart.File, err error) {
 	size := 0
 	for _, file := range c.files {
@@ -265,6 +273,7 @@ func (r *reading) load(c *chart) (files []helmchart.File, err error) {
 		if file.role == dataFile {
 			r.visible[file.path] = true
 		} else {
+			// The entry is true for a file that may have requests and limits to edit.
 			r.files[file.path] = file.role == defaultsFile || file.role == manifestFile
 		}
 		content, isReplaced := r.replaced[file.path]
@@ -285,7 +294,8 @@ func (r *reading) load(c *chart) (files []helmchart.File, err error) {
 	return files, c.err
 }
 
-// defaultsOf returns the values of a chart that Helm cannot load, on top of those of its subcharts.
+// defaultsOf merges the values.yaml of a chart on top of those of its subcharts. It works without Helm, and so also for a chart that Helm
+// cannot load.
 func (r *reading) defaultsOf(c *chart) map[string]any {
 	files := slices.DeleteFunc(slices.Clone(c.files), func(file chartFile) bool { return file.role != defaultsFile })
 	slices.SortStableFunc(files, func(a, b chartFile) int { return len(b.keys) - len(a.keys) })

@@ -12,7 +12,7 @@ import (
 // If the template has the path envs/{{name}}, and the directories envs/prod and envs/test exist, then there may be clusters named prod and
 // test. The same works for a label of the cluster.
 
-// anyCluster is a key in the parameters that stand for any number of clusters.
+// anyCluster is a key that marks a set of template parameters as standing for any number of unknown clusters, and not for a named one.
 const anyCluster = "any cluster"
 
 func (p parameters) isForAnyCluster() bool { return p[anyCluster] != "" }
@@ -25,7 +25,7 @@ func (p parameters) withName(name string) parameters {
 	return named
 }
 
-// clusterParameters returns what the generator clusters tells of all its clusters.
+// clusterParameters returns the parameters that all clusters of a generator share: the labels that it selects, and its values.
 func clusterParameters(spec map[string]any) parameters {
 	return parameters{anyCluster: "true"}.with("metadata.labels", Get(spec, "selector", "matchLabels")).with("values", spec["values"])
 }
@@ -38,6 +38,7 @@ var (
 // discover returns a set of parameters for each cluster that the existing paths suggest. pathsFor returns the paths of the template for
 // some parameters. The given parameters come last in the result, and represent all other clusters.
 func (x *expansion) discover(given parameters, pathsFor func(parameters) []string) []parameters {
+	// Go through the template's paths in turn. Each path may split every set found so far into one set for each directory that fits.
 	all := []parameters{given}
 	for i := range pathsFor(given) {
 		var next []parameters
@@ -61,6 +62,7 @@ func (x *expansion) bind(given parameters, template string) (all []parameters) {
 	if len(uses) == 0 || slices.ContainsFunc(uses, isOther) {
 		return nil
 	}
+	// Turn envs/{{name}} into ^envs/([^/]+)$. A zero byte marks each placeholder while the rest is quoted.
 	quoted := regexp.QuoteMeta(placeholders.ReplaceAllString(template, "\x00"))
 	pattern, err := regexp.Compile("^" + strings.NewReplacer("\x00", "([^/]+)", `\*`, "[^/]*").Replace(quoted) + "$")
 	if err != nil {
@@ -74,7 +76,7 @@ func (x *expansion) bind(given parameters, template string) (all []parameters) {
 		}
 		seen[path.Join(match[1:]...)] = true
 		if slices.Contains(commonNames, match[1]) {
-			continue // It is what the clusters share, and not one of them.
+			continue // A name such as base or common is what the clusters share, and not one of them.
 		}
 		values := maps.Clone(given)
 		for i, use := range uses {
@@ -88,7 +90,8 @@ func (x *expansion) bind(given parameters, template string) (all []parameters) {
 	return all
 }
 
-// merge implements the generator "merge". The parameters of later generators override those of the first one that agree in all keys.
+// merge implements the generator "merge". A set of parameters from a later generator overrides those sets of the first generator that have
+// the same values for all merge keys.
 func (x *expansion) merge(generators []any, keys []string) []parameters {
 	all := x.limit(x.generate(Map(generators[0])))
 	for _, override := range x.generateAll(generators[1:]) {
@@ -118,6 +121,7 @@ func splitOff(all []parameters, override parameters, keys []string) (split []par
 		}
 		values = maps.Clone(values)
 		maps.Copy(values, override)
+		// If the override is matched by the cluster's address or name, it is for one cluster only.
 		for _, key := range []string{"server", "nameNormalized", "name"} {
 			if slices.Contains(keys, key) && values[key] != "" {
 				values = values.withName(values[key])
@@ -131,6 +135,9 @@ func splitOff(all []parameters, override parameters, keys []string) (split []par
 
 // dropSecondListings removes duplicates of an object that several ApplicationSets deploy in the same way, from a directory that is named
 // after its cluster. Several installations of Argo CD may share a list of clusters, but each cluster has its objects only once.
+//
+// A Root is one deployment of a directory, here by one Application. Roots that render the same input share their output, so the output and
+// an index into it identify an object.
 func (r *Rendering) dropSecondListings() {
 	type listing struct {
 		output             *output

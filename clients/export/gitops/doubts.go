@@ -12,9 +12,13 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// A rendering shows what a deployer (an object of Flux or Argo CD) would make of the files, but not whether it will apply an edit of them.
-// It may be suspended, follow a tag, or ignore differences in resources. This file looks for such reasons, which it calls "doubts". Each
-// function returns a doubt as a part of a sentence, or "" if it finds none.
+// Rendering the repository shows what a deployer (an object of Flux or Argo CD) would make of the files, but not whether it will apply an
+// edit of them. It may be suspended, follow a tag, or ignore differences in resources. This file looks for such reasons, which it calls
+// "doubts". Each function returns a doubt as a part of a sentence, or "" if it finds none.
+//
+// Each object has a Root, which is the directory or chart that it was rendered from, and Root.Deployer is the object that deploys that.
+// Deployers are objects too, so they form a chain, whose first file is Root.start. root.output.files is true for the manifests and values
+// that the root itself is rendered from. "Amounts" are requests and limits.
 //
 // The file lists the fields of deployers that the rendering follows or that are harmless. Any other field with a value is a doubt.
 
@@ -64,12 +68,13 @@ var skippingAnnotations = map[string]string{
 type Edit struct {
 	File         string
 	Kind, Name   string // of the workload, or of the resource of its operator
-	WithReplicas bool
+	WithReplicas bool   // the edit also changes the number of replicas
 }
 
 // Doubt returns why an edit may not reach an object in the cluster, although the rendering shows that it does, or "". It checks each
 // deployer between the file and the object, including the deployers of a ConfigMap or a Secret that passes the edit on.
 func (r *Rendering) Doubt(o *Object, e Edit) string {
+	// The chart is not in the repository, so the object only represents the release. Check its HelmRelease instead.
 	if o.Release != nil && o.Release.HelmRelease != nil && o.Release.Directory == "" {
 		o = o.Release.HelmRelease
 		if why := r.helmReleaseDoubt(o); why != "" {
@@ -88,7 +93,7 @@ func (r *Rendering) Doubt(o *Object, e Edit) string {
 // generatedName matches the hash that Kustomize appends to a name, so that new content makes a new object.
 var generatedName = regexp.MustCompile(`-[2456789bcdfghkmt]{10}$`)
 
-// valuesFromDoubt checks the ConfigMaps and Secrets from which a HelmRelease may get an edit.
+// valuesFromDoubt checks the ConfigMaps and Secrets ("holders") in the valuesFrom of a HelmRelease, if the edit passes through them.
 func (r *Rendering) valuesFromDoubt(release *Object, e Edit) string {
 	for _, reference := range Items(release.Tree, "spec", "valuesFrom") {
 		holder := r.holders.find(release, Text(reference, "kind"), Text(reference, "name"))
@@ -101,6 +106,8 @@ func (r *Rendering) valuesFromDoubt(release *Object, e Edit) string {
 		if Text(holder.Tree, "immutable") == "true" && !generatedName.MatchString(holder.Name) {
 			return "the " + holder.Kind + " " + holder.Name + " is immutable"
 		}
+		// The holder is in a file that no deployer reaches. If the repository is otherwise deployed by Flux or Argo CD, and the user has
+		// not named the deployed files with --root, then probably nobody applies that file.
 		isUndeployed := holder.Root.Deployer == nil && holder.Root.start != release.Root.start
 		if isUndeployed && r.deploysDirectories && len(r.repository.Roots) == 0 {
 			return "nothing of Flux or Argo CD deploys " + holder.Root.start
@@ -115,6 +122,8 @@ func (r *Rendering) valuesFromDoubt(release *Object, e Edit) string {
 // doubtAbove checks an object, its deployer, the deployer of that, and so on, up to the one that reads the edited file.
 func (r *Rendering) doubtAbove(o *Object, e Edit) string {
 	for ; o != nil; o = o.Root.Deployer {
+		// Rules for ignoring differences name the object that a deployer applies, so use the kind and name of this link of the chain. A
+		// release or a patch only represents the workload, whose kind and name then stay.
 		if o.Release == nil && o.Patch == nil {
 			e.Kind, e.Name = o.Kind, o.Name
 		}
@@ -139,6 +148,7 @@ func commonDoubt(metadata any, file string) string {
 	return ""
 }
 
+// objectDoubt checks the annotations and labels of one object, and the values of the Helm release that it is or comes from.
 func objectDoubt(o *Object, file string) string {
 	for _, name := range slices.Sorted(maps.Keys(skippingAnnotations)) {
 		value := cmp.Or(Text(o.Tree, "metadata", "annotations", name), Text(o.Tree, "metadata", "labels", name))
@@ -146,8 +156,8 @@ func objectDoubt(o *Object, file string) string {
 			return fmt.Sprintf("has the annotation %s: %s, so it is not updated", name, value)
 		}
 	}
-	// If the resources are handed over to the agent, a deployer should ignore them. That does not hold for a file that people apply by
-	// hand. It has to be updated, or applying it would bring the old size back.
+	// With the annotation hand-over, Tidemark's agent sets the resources in the cluster, and a deployer should ignore them. That does not
+	// hold for a file that people apply by hand. Such a file has to be updated, or applying it would bring the old size back.
 	isAppliedByHand := o.Root != nil && o.Root.Deployer == nil && o.MadeBy == nil
 	if !isAppliedByHand && strings.Contains(Text(o.Tree, "metadata", "annotations", "tidemark.dev/hand-over"), "resources") {
 		return "has handed its resources over to the agent, so its deployer should leave them alone"
@@ -160,12 +170,16 @@ func objectDoubt(o *Object, file string) string {
 
 // hasUnknownValuesAbove reports whether values that the repository does not have win over those of a file.
 func (r *Release) hasUnknownValuesAbove(file string) bool {
+	// mayHideInline says that the unknown defaults of a remote chart win over inline values, which is where an edit outside the files of
+	// values is. lastUnknown is the index of the last file of values that the repository lacks, or -1. That file wins over the earlier
+	// files and over the chart's defaults.
 	if r.mayHideInline && !slices.Contains(r.ValuesFiles, file) {
 		return true
 	}
 	return r.lastUnknown >= 0 && (slices.Contains(r.Defaults, file) || slices.Contains(r.ValuesFiles[:r.lastUnknown], file))
 }
 
+// deployerDoubt checks the deployer of a root. Its source matters only if the edited file belongs to this root.
 func (r *Rendering) deployerDoubt(root *Root, e Edit) string {
 	switch d := root.Deployer; {
 	case d == nil:
@@ -208,7 +222,7 @@ func unknownField(kind string, spec any) string {
 	return ""
 }
 
-// mapsAt returns the maps that keys lead to, through all items of the lists on the way.
+// mapsAt returns the maps at a path of keys. Where the path passes through a list, it continues in each item.
 func mapsAt(tree any, keys []string) (found []map[string]any) {
 	for _, item := range Items(tree) {
 		found = append(found, mapsAt(item, keys)...)
@@ -227,6 +241,7 @@ var mentionsAmounts = regexp.MustCompile(`(?i)resources|requests|limits|cpu|memo
 func (r *Rendering) helmReleaseDoubt(o *Object) string {
 	for _, reference := range Items(o.Tree, "spec", "valuesFrom") {
 		holder := r.holders.find(o, Text(reference, "kind"), Text(reference, "name"))
+		// A holder with the key sops is encrypted.
 		if mentionsAmounts.MatchString(Text(reference, "targetPath")) && (holder == nil || holder.Tree["sops"] != nil) {
 			return "takes " + Text(reference, "targetPath") + " from values that cannot be read"
 		}
@@ -248,7 +263,8 @@ func (r *Rendering) fluxSourceDoubt(deployer *Object, reference any, file string
 		switch source.Kind {
 		case "GitRepository":
 			why = cmp.Or(unknownField(source.Kind, spec), r.repository.revisionDoubt(Text(spec, "url"), revision))
-		case "OCIRepository": // Only its name tells from which repository an artifact is built.
+		// An artifact does not say from which Git repository it is built, so only its name can be compared.
+		case "OCIRepository":
 			if revision == "latest" {
 				revision = ""
 			}
@@ -282,11 +298,14 @@ func (r *Repository) revisionDoubt(url, revision string) string {
 	return fmt.Sprintf("deploys the revision %.60s, and not the branch that is checked out", revision)
 }
 
+// argoDoubt checks a root that an Application deploys. The deployer may also be the ApplicationSet or the chart that makes the Application.
 func (r *Rendering) argoDoubt(root *Root, e Edit) string {
 	spec, d := Map(root.application, "spec"), root.Deployer
 	why := cmp.Or(ignoredBy(slices.Concat(Items(spec, "ignoreDifferences"), r.ignoredEverywhere()), e), objectDoubt(&Object{Tree: root.application}, e.File))
 	why = cmp.Or(why, commonDoubt(map[string]any{"annotations": Get(root.argoSource, "kustomize", "commonAnnotations")}, e.File))
-	if strings.HasPrefix(d.APIVersion, argoGroup) { // The values of a chart of Applications have a layout of their own.
+	// Check the fields only for real objects of Argo CD. An Application that was guessed from the values of a chart has that chart's own
+	// fields.
+	if strings.HasPrefix(d.APIVersion, argoGroup) {
 		why = cmp.Or(why, unknownField("Application", spec), unknownField("source", root.argoSource))
 	}
 	if why != "" {
@@ -295,6 +314,8 @@ func (r *Rendering) argoDoubt(root *Root, e Edit) string {
 	if mentionsAmounts.Match(asJSON(Get(root.argoSource, "helm", "fileParameters"))) {
 		return "takes resources from fileParameters"
 	}
+	// The edit is not in the files that the Application deploys, but in the Application itself, such as in its inline values. An
+	// ApplicationSet may refuse to update its Applications.
 	if !root.output.files[e.File] {
 		policy := Text(d.Tree, "spec", "syncPolicy", "applicationsSync")
 		if policy == "create-only" || policy == "create-delete" {
@@ -312,8 +333,8 @@ func (r *Rendering) argoDoubt(root *Root, e Edit) string {
 	return r.repository.revisionDoubt(Text(source, "repoURL"), Text(source, "targetRevision"))
 }
 
-// hasLaterSourceFromElsewhere reports whether a source that is not rendered follows that of a root. Argo CD applies an object from the
-// last source that has it.
+// hasLaterSourceFromElsewhere reports whether the root's source is followed, in its Application, by one that cannot be rendered here. If
+// several sources have the same object, Argo CD applies the one from the last source.
 func (r *Rendering) hasLaterSourceFromElsewhere(root *Root) bool {
 	for _, source := range slices.Backward(sourcesOf(root.application)) {
 		if Text(source, "path") == Text(root.argoSource, "path") {
@@ -336,6 +357,7 @@ func (r *Rendering) ignoredEverywhere() (rules []any) {
 				continue
 			}
 			if file, err := yamledit.Parse([]byte(Text(data[key]))); err == nil {
+				// The key ends in GROUP_KIND, or in "all" for every kind.
 				kind = strings.TrimPrefix(kind[strings.LastIndex(kind, "_")+1:], "all")
 				rules = append(rules, mergeValues(firstMap(file), map[string]any{"kind": kind}))
 			}
@@ -373,6 +395,7 @@ func ignoredBy(rules []any, e Edit) string {
 		if Map(rule, "target") != nil {
 			target = Map(rule, "target")
 		}
+		// A rule selects objects as the target of a patch does, by patterns for the kind and the name. So match it as a patch.
 		selector := Object{Kind: strings.Trim(Text(target, "kind"), "*"), Name: Text(target, "name"), Patch: &Patch{}}
 		if !selector.MayChange(e.Kind, e.Name) {
 			continue

@@ -14,7 +14,7 @@ import (
 // files each root (one deployment of a directory or a file) has read. After an edit, only the roots that have read the edited file are
 // rendered again.
 
-// Read returns the content of a file in this rendering, without the schemas of its CRDs.
+// Read returns the content of a file in this rendering. The schemas of CRDs are replaced by empty lines, as they are slow to parse.
 func (r *Rendering) Read(name string) ([]byte, error) {
 	if content, ok := r.replaced[name]; ok {
 		return content, nil
@@ -31,10 +31,10 @@ func IsTooLarge(err error) bool {
 // reading reads the files of one root, and records them.
 type reading struct {
 	*Rendering
-	// files is true for each file that was read and may have objects or values. It is false for the configuration of Kustomize, and for
-	// a link by which a file was reached.
+	// files has an entry for each file that was read. The value is true if the file may have objects or Helm values, and so may be worth
+	// editing. It is false for the configuration of Kustomize, and for a symbolic link by which a file was reached.
 	files map[string]bool
-	// visible has the further files that the templates of a chart could read.
+	// visible has the further files that the templates of a chart could read through .Files.
 	visible map[string]bool
 }
 
@@ -42,6 +42,7 @@ func (r *Rendering) newReading() *reading {
 	return &reading{r, map[string]bool{}, map[string]bool{}}
 }
 
+// read returns the content of a file, and records it. If the name is a symbolic link, it records both the link and its target.
 func (r *reading) read(name string) ([]byte, error) {
 	resolved, _, err := r.repository.resolve(name)
 	if err != nil {

@@ -15,8 +15,11 @@ import (
 )
 
 // This file translates Flux's objects into requests to render. A Kustomization deploys a directory, with patches and variables. A
-// HelmRelease installs a chart, with values that may also come from ConfigMaps and Secrets. A "closure" has all objects that follow from
-// one entry point of the repository; see render.go.
+// HelmRelease installs a chart, with values that may also come from ConfigMaps and Secrets.
+//
+// Each rendered request is a Root, and a "deployer" is the object of Flux or Argo CD that asks for it. A "start" is an entry point of the
+// repository, which nothing in it deploys, and a "closure" has all objects that follow from one start. An object with IsIncluded comes from
+// a base that was rendered alone, but is probably deployed only through its overlays.
 
 const (
 	fluxKustomizeGroup = "kustomize.toolkit.fluxcd.io"
@@ -43,14 +46,14 @@ func (r *Rendering) fluxRequest(o *Object) request {
 	return q
 }
 
-// fluxDirectory returns the directory that a Kustomization deploys, or "" if that is in another repository. A source tells its URL, but the
-// URL of this repository is unknown. So a path that exists here counts as this repository's.
+// fluxDirectory returns the directory that a Kustomization deploys, or "" if that is in another repository. The export cannot be sure under
+// which URL Flux knows this repository. So it ignores the URL of the source, and takes a path that exists here to be meant.
 func (r *Rendering) fluxDirectory(spec map[string]any) string {
 	directory, exists := r.repository.directory(Text(spec, "path"))
 	if !exists {
 		return ""
 	}
-	isInstalledWith := Text(spec, "sourceRef", "name") == "flux-system"
+	isInstalledWith := Text(spec, "sourceRef", "name") == "flux-system" // the source that flux bootstrap creates
 	if directory == "." && !isInstalledWith && r.repository.kustomizationIn(".") == "" {
 		return "" // The path "." exists in every repository, so it is no sign that this one is meant.
 	}
@@ -59,7 +62,8 @@ func (r *Rendering) fluxDirectory(spec map[string]any) string {
 
 var fluxVariable = regexp.MustCompile(`\$\{(\w+)(?::?[=-]([^${}]*))?\}`)
 
-// substitute replaces the variables in an object that have a value in the repository, as Flux does after a build.
+// substitute replaces variables such as ${name} and ${name:=default} in an object, as Flux does after a build. A variable without a known
+// value stays. hasOthers says that the cluster provides further variables, through substituteFrom.
 func (o *Object) substitute(variables map[string]string, hasOthers bool) {
 	const longestValue = 253 // Only names and amounts matter, and a long value in many places would fill the memory.
 	if len(variables) == 0 {
@@ -94,6 +98,7 @@ func (o *Object) substitute(variables map[string]string, hasOthers bool) {
 	}))
 }
 
+// isHelmRelease reports whether an object is a HelmRelease of Flux, and not merely a patch for one.
 func isHelmRelease(o *Object) bool { return o.Patch == nil && o.Is(fluxHelmGroup, "HelmRelease") }
 
 // chartOf returns the directory of the chart of a HelmRelease, or "" if that is not in the repository.
@@ -116,7 +121,8 @@ func (r *Rendering) installHelmReleases(ctx context.Context, closures []*closure
 		r.holders.add(c.objects)
 	}
 	for _, c := range closures {
-		for ; c.installed < len(c.objects); c.installed++ { // A chart may add further ones.
+		// A chart may add further HelmReleases to c.objects, so c.installed counts the objects that have been looked at.
+		for ; c.installed < len(c.objects); c.installed++ {
 			o, known := c.objects[c.installed], len(c.objects)
 			if !isHelmRelease(o) {
 				continue
@@ -130,9 +136,12 @@ func (r *Rendering) installHelmReleases(ctx context.Context, closures []*closure
 	return nil
 }
 
+// installHelmRelease adds the release of one HelmRelease to a closure. A chart in the repository is rendered as a root of its own. For any
+// other chart, one object with the merged values represents the release, and one object represents each patch of its postRenderers.
 func (r *Rendering) installHelmRelease(ctx context.Context, c *closure, o *Object) error {
 	q, inputs := r.chartRequestOfFlux(o)
 	if chart := Map(o.Tree, "spec", "chart", "spec"); Text(chart, "sourceRef", "kind") == "GitRepository" {
+		// A path with a variable that only the cluster knows is a problem: the export does not edit the files that it may mean.
 		c.problems = append(c.problems, r.unresolvedProblems(o, append(texts(chart, "valuesFiles"), q.Chart)...)...)
 	}
 	if q.Directory != "" {
@@ -140,6 +149,7 @@ func (r *Rendering) installHelmRelease(ctx context.Context, c *closure, o *Objec
 			id: fmt.Sprintf("HelmRelease %d of %s", o.index, o.Root.id), release: q,
 			source: q.Directory, cluster: o.Root.Cluster, defaultNamespace: q.Namespace, inputs: map[string]bool{},
 		}
+		// The release also depends on the files of its ConfigMaps and Secrets.
 		for _, name := range (&Object{inputs: inputs}).Files() {
 			root.inputs[name] = true
 		}
@@ -169,6 +179,7 @@ func (r *Rendering) chartRequestOfFlux(o *Object) (q *chartRequest, inputs []*Ro
 	}
 	if q.Directory != "" {
 		for _, file := range texts(spec, "chart", "spec", "valuesFiles") { // They take the place of the chart's own.
+			// A layer is one set of values. Later layers win.
 			q.Layers, q.OmitsDefaults = append(q.Layers, layer{File: path.Clean(file), IsOptional: Text(spec, "chart", "spec", "ignoreMissingValuesFiles") == "true"}), true
 		}
 	}
@@ -187,12 +198,14 @@ func (r *Rendering) chartRequestOfFlux(o *Object) (q *chartRequest, inputs []*Ro
 			continue
 		}
 		q.Layers = append(q.Layers, layer{Parameter: target, Value: text})
-		if Get(spec["values"], keysOf(target)...) != nil { // A later entry overrides it, but the inline values do not.
+		// In Flux, an entry with a targetPath wins over the inline values, although a later entry can override it. So if the inline values
+		// set the same key, the entry is applied once more after them.
+		if Get(spec["values"], keysOf(target)...) != nil {
 			overrides = append(overrides, layer{Parameter: target, Value: text})
 		}
 	}
 	q.Layers = slices.Concat(q.Layers, []layer{{Tree: Map(spec, "values")}}, overrides)
-	q.addTags(spec)
+	q.addTags(spec) // If the release has no values yet, this shows the caller that it can add some to the spec.
 	for _, renderer := range Items(spec, "postRenderers") {
 		q.Patches = append(q.Patches, patchesOf(Items(renderer, "kustomize", "patches"))...)
 	}
@@ -228,7 +241,8 @@ func (h holders) find(release *Object, kind, name string) *Object {
 	return nil
 }
 
-// sourcesFor returns the sources that a deployer's reference may mean: those of its own start, or else all.
+// sourcesFor returns the sources, such as GitRepositories, that a deployer's sourceRef may mean. Several clusters may each have one of that
+// name, so it prefers those that follow from the same start as the deployer.
 func (h holders) sourcesFor(deployer *Object, reference any) []*Object {
 	namespace := cmp.Or(Text(reference, "namespace"), deployer.Namespace)
 	all := slices.DeleteFunc(slices.Clone(h[kindAndName{Text(reference, "kind"), Text(reference, "name")}]), func(o *Object) bool {

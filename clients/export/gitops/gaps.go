@@ -19,12 +19,12 @@ import (
 
 // Patch says which objects outside the repository a patch is for.
 type Patch struct {
-	// IsExact says that it is a strategic merge patch for one object, whose kind and name the Object has. Otherwise those are the patterns
-	// of its target, and the tree has its content under the key "patch".
+	// IsExact says that it is a strategic merge patch for one object, whose kind and name are in the Object. Otherwise the Object's Kind
+	// and Name are the regular expressions of the patch's target, and its Tree has the patch under the key "patch".
 	IsExact bool
 }
 
-// MayChange reports whether a patch may be for an object.
+// MayChange reports whether o is a patch that may apply to the object with a kind and a name. A malformed pattern may match anything.
 func (o *Object) MayChange(kind, name string) bool {
 	matches := func(pattern, text string) bool {
 		isMatch, err := regexp.MatchString("^(?:"+pattern+")$", text)
@@ -37,7 +37,7 @@ type kindAndName struct{ kind, name string }
 
 // scope is what the patches of a kustomization can refer to.
 type scope struct {
-	declared map[kindAndName]bool // by each name that the object has had
+	declared map[kindAndName]bool // the staged objects, by each name that they have had
 	hasGaps  bool
 }
 
@@ -65,14 +65,15 @@ func (s *scope) rename(prefix, suffix string) {
 	}
 }
 
-// addGap notes that something is missing from the kustomization, and which paths of the repository that may include.
+// addGap records that something is missing from the kustomization that is being staged (a level). paths are the parts of the repository
+// that the missing part may use. The export does not edit those.
 func (l *level) addGap(gap, details string, paths ...string) {
 	l.scope.hasGaps = true
 	l.problems = append(l.problems, l.withPaths(renderedWithout(l.file, gap, details), paths...))
 }
 
 // filterPatch returns the documents of a patch that Kustomize is to apply. Those that may be for an object in a gap are recorded in
-// l.unstaged.
+// l.unstaged. A patch with a target may be in both, because Kustomize accepts a target that matches nothing.
 func (l *level) filterPatch(documents []*yaml.Node, target *types.Selector) (kept []*yaml.Node) {
 	for _, document := range documents {
 		o := patchObject(TreeOf(document), target)
@@ -107,8 +108,9 @@ const (
 	standInName  = "tidemark-stand-in"
 )
 
-// addStandIn adds a dummy object, the "stand-in", to a kustomization that has unstaged releases or patches. Kustomize gives it the
-// namespace, the prefix and the suffix that those would get, and resolveStandIn then copies these to them.
+// addStandIn adds a dummy object, the "stand-in", to a kustomization that has Helm releases or patches which Kustomize is not given
+// (l.unstaged). Those still need the namespace, namePrefix and nameSuffix of all kustomizations above them. Kustomize applies these to the
+// stand-in, and resolveStandIn copies them from there.
 func (l *level) addStandIn(_, to *types.Kustomization) error {
 	if len(l.unstaged) == 0 {
 		return nil
@@ -139,7 +141,7 @@ func (s *stage) resolveStandIn(built Object) []Object {
 		case o.Patch.IsExact:
 			o.Name = prefix + o.Name + suffix
 		case o.Name != "":
-			o.Name = regexp.QuoteMeta(prefix) + "(?:" + o.Name + ")" + regexp.QuoteMeta(suffix)
+			o.Name = regexp.QuoteMeta(prefix) + "(?:" + o.Name + ")" + regexp.QuoteMeta(suffix) // The name is a regular expression.
 		}
 		o.Namespace = cmp.Or(built.Namespace, o.Namespace)
 	}

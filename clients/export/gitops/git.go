@@ -15,11 +15,12 @@ import (
 // This file reads a repository's .git directory, without running git. The export needs to know which files are tracked, because it reads no
 // others. It also compares the branch and the remotes with those that Flux or Argo CD deploy from.
 
-// gitDirectory is what Git keeps about one repository or submodule. Nothing of it is ever printed.
+// gitDirectory is what Git keeps about one repository or submodule. Nothing of it is ever printed, because its config may have the token of
+// a CI job, and the export's output goes into a pull request.
 type gitDirectory struct {
-	path    string // absolute, and without links
-	config  string
-	branch  string   // that is checked out
+	path    string   // absolute, and without links
+	config  string   // the content of the file config
+	branch  string   // the branch that is checked out
 	tracked []string // sorted; the paths that Git checks out, with those of the submodules
 }
 
@@ -38,7 +39,8 @@ func gitTop(name string) string {
 	}
 }
 
-// findGitDirectory returns the directory that the .git of a work tree is, or names. Submodules and linked work trees have a file there.
+// findGitDirectory returns the Git directory of the work tree at top. Usually that is top/.git. In a submodule or a linked work tree, .git
+// is a file with the line "gitdir: PATH" instead.
 func findGitDirectory(top string) (string, error) {
 	name := filepath.Join(top, ".git")
 	if target, ok := strings.CutPrefix(readOptional(name), "gitdir:"); ok {
@@ -52,6 +54,8 @@ func findGitDirectory(top string) (string, error) {
 
 // readGitDirectory reads the Git directory of a work tree.
 func readGitDirectory(top, directory string) (*gitDirectory, error) {
+	// A linked work tree shares the config of the main one, which the file commondir names. Without that file, common is the directory
+	// itself.
 	common := pathFrom(directory, readOptional(filepath.Join(directory, "commondir")))
 	g := &gitDirectory{path: directory, config: readOptional(filepath.Join(common, "config"))}
 	g.branch = strings.TrimPrefix(strings.TrimSpace(readOptional(filepath.Join(directory, "HEAD"))), "ref: refs/heads/")
@@ -65,6 +69,7 @@ func readGitDirectory(top, directory string) (*gitDirectory, error) {
 	}
 	pathBytes := 0
 	for _, entry := range entries {
+		// In a sparse checkout, Git does not check this path out. A file that is there has come from elsewhere.
 		if entry.skipsWorkTree {
 			continue
 		}
@@ -90,8 +95,9 @@ func readGitDirectory(top, directory string) (*gitDirectory, error) {
 
 // trackedInSubmodule returns the paths of a submodule, or none if git submodule has not checked it out.
 //
-// A commit can call any path a submodule, also one at which a job clones a private repository. Such a clone has its Git directory in
-// itself, whereas that of a submodule is below modules in this one.
+// Suppose that a CI job clones a private repository into the work tree. A hostile commit could declare that path a submodule, so that the
+// export reads the private files and quotes them in a pull request. The two cases differ in their Git directory: a clone has it inside
+// itself, whereas a real submodule has it below .git/modules of the parent. Only the latter is read.
 func (g *gitDirectory) trackedInSubmodule(top string) ([]string, error) {
 	directory, _ := findGitDirectory(top) // A submodule that is not checked out has none.
 	if !strings.HasPrefix(directory, filepath.Join(g.path, "modules")+string(filepath.Separator)) {
@@ -113,6 +119,7 @@ func (g *gitDirectory) tracks(name string, entry fs.DirEntry) bool {
 	return entry.IsDir() && i < len(g.tracked) && strings.HasPrefix(g.tracked[i], name+"/")
 }
 
+// pathFrom resolves a path from one of Git's files, which may be relative to a directory.
 func pathFrom(directory, name string) string {
 	name = strings.TrimSpace(name)
 	if filepath.IsAbs(name) {

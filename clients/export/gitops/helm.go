@@ -20,14 +20,15 @@ import (
 // repository, its templates are rendered. Otherwise only the layers of values are merged, and the release represents the workloads that it
 // would make.
 
-// TagPrefix begins the name of a tag. That is a key which a caller adds to the top of a document of values, to see which releases get that
-// document. Templates do not see tags.
+// TagPrefix begins the name of a tag. To find out which releases get a YAML document of values, a caller adds a unique key with this prefix
+// to the top of the document, renders again, and looks for the key in the values of each release. Templates do not see tags.
 const TagPrefix = "tidemark-document-"
 
-// Release describes a Helm release. Its name, namespace and values are those of the Object.
+// Release describes a Helm release. It belongs to an Object, which has the release's name, namespace and merged values.
 type Release struct {
 	Chart string
-	// Application is the name of the Application that deploys it, which Argo CD may put into labels in place of the release's.
+	// Application is the name of the Application that deploys the release. Argo CD may put that name into labels in place of the release's
+	// name.
 	Application string
 	// HelmRelease is the object from which Flux makes it, or nil.
 	HelmRelease *Object
@@ -40,19 +41,21 @@ type Release struct {
 	// Failure is a sentence that says why it cannot be rendered, or "".
 	Failure string
 
-	// Directory is that of its chart. It is empty if the chart is not in the repository, and so are the fields below.
+	// Directory is the directory of the chart. If the chart is not in the repository, this field and the exported ones below are empty.
 	Directory string
-	// Defaults are the files of the chart and its subcharts that may have amounts.
+	// Defaults are the files of the chart and its subcharts that may have requests and limits: each values.yaml, and plain manifests.
 	Defaults []string
-	// IsRendered says that its objects are in the rendering, so that its values matter only through those.
+	// IsRendered says that the chart's templates have been rendered into objects. The release's values then matter only through those
+	// objects.
 	IsRendered bool
-	// IsAssumed says that nothing in the repository installs it. Only the chart, or a file of values in that, suggests it.
+	// IsAssumed says that nothing in the repository installs the release. It is only inferred from the chart, or from a file such as
+	// values-prod.yaml.
 	IsAssumed bool
 	// Violations are the values that the chart's schema refuses.
 	Violations []string
 
-	lastUnknown   int  // the last of ValuesFiles that the repository lacks, or -1
-	mayHideInline bool // see chartRequest
+	lastUnknown   int  // the index of the last of ValuesFiles that the repository lacks, or -1
+	mayHideInline bool // the unknown defaults of a remote chart win over the inline values
 }
 
 // chartRequest says how a chart is installed.
@@ -64,18 +67,19 @@ type chartRequest struct {
 	Layers []layer
 	// Patches change the chart's output.
 	Patches []types.Patch
-	// KubeVersion and APIVersions describe the cluster, if the deployer does that.
+	// KubeVersion and APIVersions describe the cluster, if the definition of the release does so.
 	KubeVersion string
 	APIVersions []string
 	// MayHideInline says that the defaults of a chart from elsewhere win over the inline values.
 	MayHideInline bool
-	// Obstacle says why the deployer's description of the release cannot be followed, or is empty.
+	// Obstacle says why the release cannot be rendered, such as a field of Helmfile that the export does not interpret, or is empty.
 	Obstacle string
 
+	// OmitsDefaults leaves out the chart's own values.yaml, as valuesFiles of Flux does. The other two are as in Release.
 	OmitsDefaults, HasUnknownValues, IsAssumed bool
 }
 
-// layer has values in a file, in a text, in a tree, or in one parameter.
+// layer is one set of values: a file, YAML text, decoded YAML, or one parameter as for --set.
 type layer struct {
 	File       string
 	IsOptional bool // the file may be missing
@@ -86,9 +90,9 @@ type layer struct {
 	IsString         bool
 }
 
-// addTags handles a release that has a chart in the repository, but no values at all. holder is the map of the deployer to which inline
-// values could be added, such as the spec of a HelmRelease. Its tags (see TagPrefix) become values of the release, which shows the caller
-// where it can add values.
+// addTags handles a release that has a chart in the repository, but no values at all, so that no document of values could carry a tag.
+// holder is the map to which inline values could be added, such as the spec of a HelmRelease. The tags in that map become values of the
+// release, which shows the caller where it can add values.
 func (q *chartRequest) addTags(holder map[string]any) {
 	hasValues := slices.ContainsFunc(q.Layers, func(l layer) bool { return l.File != "" || l.Text != "" || l.Tree != nil })
 	if hasValues || q.Directory == "" {
@@ -134,7 +138,7 @@ func mergeValues(below, above map[string]any) map[string]any {
 	return merged
 }
 
-// nest returns values that have a tree below some keys.
+// nest wraps decoded YAML in a map for each key: the keys a and b give {a: {b: tree}}.
 func nest(keys []string, tree any) map[string]any {
 	for _, key := range slices.Backward(keys) {
 		tree = map[string]any{key: tree}
@@ -169,7 +173,7 @@ func (r *reading) textOf(l layer) ([]byte, error) {
 	return r.read(l.File)
 }
 
-// mergeLayers returns some values with layers on top, and the first error of those.
+// mergeLayers merges layers on top of some values. It goes on after a layer that cannot be read, and returns the first such error.
 func (r *reading) mergeLayers(values map[string]any, layers []layer) (merged map[string]any, first error) {
 	for _, l := range layers {
 		if l.Parameter != "" {
@@ -209,18 +213,19 @@ func (r *reading) layerForHelm(l layer) (helmchart.Layer, error) {
 
 // installation is a release with what it deploys.
 type installation struct {
-	// releases begin with the release itself. A second one has the values for its subcharts that are not in the repository.
+	// releases begins with the release itself. If some of its subcharts are not in the repository, a second entry represents their objects.
 	releases []Object
 	objects  []Object
 	problems []Problem
 }
 
-// hasGaps reports whether the release deploys more than its objects.
+// hasGaps reports whether the release deploys objects that could not be rendered.
 func (in *installation) hasGaps() bool {
 	return len(in.releases) > 1 || !in.releases[0].Release.IsRendered
 }
 
-// install returns a release, and renders its chart if that is in the repository. It fails only if the export cannot go on.
+// install returns a release, and renders its chart if that is in the repository. If the chart is elsewhere or cannot be rendered, the
+// release only gets its merged values. A broken chart is recorded as a Problem, so install fails only if the export cannot go on.
 func (r *reading) install(ctx context.Context, q *chartRequest) (*installation, error) {
 	release := &Release{
 		Chart: path.Base(q.Chart), Application: q.Application, Directory: q.Directory, IsAssumed: q.IsAssumed,
@@ -264,7 +269,8 @@ func (r *reading) install(ctx context.Context, q *chartRequest) (*installation, 
 	return in, nil
 }
 
-// deployedByTemplates returns the paths that a chart which cannot be rendered may deploy. The directory may be empty.
+// deployedByTemplates returns the paths that a chart may deploy through objects of Flux or Argo CD in its templates. It is for a chart that
+// cannot be rendered, so it searches their text. The directory is empty for a chart from elsewhere.
 func (r *Rendering) deployedByTemplates(directory string) (paths []string) {
 	if directory == "" || !r.chartIn(directory).makesDeployers {
 		return nil
@@ -326,7 +332,9 @@ func (in *installation) addResult(c *chart, result *helmchart.Result) (cause str
 		return result.Failure
 	}
 	if result.Failure != "" && !c.readsResources && !c.makesDeployers {
-		return "" // It only wraps a chart from elsewhere, and counts as that.
+		// The chart lacks a dependency, and its own templates mention neither resources nor objects of Flux or Argo CD. It only wraps a
+		// chart from elsewhere, and is treated like one: without objects, and without a problem.
+		return ""
 	}
 	if result.Failure != "" {
 		return fmt.Sprintf("%s; it may need its dependency %s, which `helm dependency build` downloads", result.Failure, path.Join(result.Missing[0]...))
@@ -381,7 +389,7 @@ func objectsInOutput(manifests []helmchart.File) (objects []Object, err error) {
 	return objects, nil
 }
 
-// renderRelease returns the output of a root that is one release.
+// renderRelease renders one release by itself. If Flux patches the chart's output, that output passes through Kustomize.
 func (r *Rendering) renderRelease(ctx context.Context, q *chartRequest) (*output, error) {
 	reading := r.newReading()
 	in, err := reading.install(ctx, q)
@@ -395,6 +403,7 @@ func (r *Rendering) renderRelease(ctx context.Context, q *chartRequest) (*output
 	}
 	out := &output{files: reading.files, visible: reading.visible, objects: slices.Concat(in.releases, in.objects), problems: in.problems}
 	for i := range out.objects {
+		// Objects with the same installation belong to the same release. There is just one here, so any name will do.
 		out.objects[i].installation = "only"
 	}
 	return out, nil

@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// This file reads the releases of Helmfile. It follows only plain YAML. A template, and a field such as inherit, become a Problem, which
-// keeps edits out of the files that they may use.
+// This file reads the releases of Helmfile. It follows only plain YAML. A template, or a field such as inherit, cannot be interpreted and
+// becomes a Problem. A Problem lists the files that the unknown part may use, and the export does not edit those.
 
-// helmfileKind is the kind of the object that stands for a plain file of Helmfile. Its name is the path of that.
+// helmfileKind is the Kind of the Object that represents a helmfile without templates. The Name of that Object is the path of the file.
 const helmfileKind = "Helmfile"
 
 func isHelmfile(name string) bool {
@@ -27,7 +27,8 @@ var (
 	releasesKey  = regexp.MustCompile(`(?ms)^releases:.*\bchart:`)
 )
 
-// listsReleases reports whether a file is for Helmfile. The name alone does not tell, as a pipeline that runs it may have that too.
+// listsReleases reports whether a file is a helmfile. The name alone does not tell: a CI pipeline that runs Helmfile may be called
+// helmfile.yaml too, and a helmfile may have any name.
 func listsReleases(name string, content []byte) bool {
 	if isHelmfile(name) {
 		return helmfileKey.Match(content)
@@ -52,6 +53,7 @@ func (r *reading) readHelmfile(name string, content []byte) ([]Object, []Problem
 		tree     map[string]any
 		releases []any
 	)
+	// A helmfile may have several documents. Their settings are merged, and their releases are added up.
 	for _, document := range file.Documents {
 		part := Map(TreeOf(document))
 		tree, releases = mergeValues(tree, part), append(releases, Items(part, "releases")...)
@@ -61,7 +63,8 @@ func (r *reading) readHelmfile(name string, content []byte) ([]Object, []Problem
 	return []Object{{Kind: helmfileKind, Name: name, Tree: tree}}, r.inheritanceProblems(name, tree)
 }
 
-// pathsInHelmfile returns the paths that some text from a file of Helmfile may name.
+// pathsInHelmfile returns the existing paths that some text from a helmfile may name. Each word that looks like a path counts, and a
+// {{placeholder}} in it matches any name.
 func (r *Rendering) pathsInHelmfile(name, text string) (paths []string) {
 	for _, word := range pathWord.FindAllString(placeholders.ReplaceAllString(text, "*"), 20_000) {
 		isPath := strings.Contains(word, "/") || isManifest(word)
@@ -101,7 +104,7 @@ func (r *Rendering) inheritanceProblems(name string, tree map[string]any) []Prob
 	return []Problem{r.withPaths(renderedWithout(name, "what its releases get from inherit or valuesTemplate", ""), paths...)}
 }
 
-// helmfileRequests returns the releases of a plain file of Helmfile.
+// helmfileRequests returns a request to render each release of a helmfile.
 func (r *Rendering) helmfileRequests(o *Object) (requests []request) {
 	for i, release := range Items(o.Tree, "releases") {
 		if Text(release, "installed") == "false" {
@@ -120,6 +123,7 @@ func (r *Rendering) helmfileRequests(o *Object) (requests []request) {
 		if directory, _ := r.repository.directory(path.Join(path.Dir(o.Name), q.release.Chart)); r.isChart(directory) {
 			q.source, q.release.Directory = directory, directory
 		}
+		// All environments share the release's values, so an edit that is meant for one cluster may reach others.
 		if len(Map(o.Tree, "environments")) > 1 {
 			q.repeated = o.Name + " installs it with the same values in each of its environments"
 		}
@@ -128,11 +132,14 @@ func (r *Rendering) helmfileRequests(o *Object) (requests []request) {
 	return requests
 }
 
+// helmfileRelease converts one entry of releases. Its values become layers, of which the later ones win. Obstacle is set to the reason if
+// the release cannot be rendered.
 func helmfileRelease(release any, directory string) *chartRequest {
 	q := &chartRequest{Name: Text(release, "name"), Chart: Text(release, "chart"), HasUnknownValues: Get(release, "secrets") != nil}
 	for _, entry := range Items(release, "values") {
 		name := path.Join(directory, Text(entry))
 		switch {
+		// The entry is not the name of a file, but a map of inline values.
 		case Text(entry) == "":
 			q.Layers = append(q.Layers, layer{Tree: Map(entry)})
 		case path.Ext(name) == ".gotmpl":

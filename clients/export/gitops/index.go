@@ -33,7 +33,8 @@ var (
 type index struct {
 	entries []indexEntry
 
-	// A split index has only its differences from a shared index. The bitmaps name entries of that one by their position.
+	// With core.splitIndex, an index has only its differences from a second file, the shared index. The two bitmaps say which entries of
+	// the shared index are deleted or replaced, by their position.
 	sharedHash        []byte // nil unless it is split
 	deleted, replaced []byte
 }
@@ -96,7 +97,7 @@ func isValidPath(name string) bool {
 
 func isZero(hash []byte) bool { return len(bytes.TrimLeft(hash, "\x00")) == 0 }
 
-// parseIndex parses one file. Its errors quote nothing from that.
+// parseIndex parses one file of the index. Its errors quote nothing from the file, because they may end up in a pull request.
 func parseIndex(content []byte, hash crypto.Hash) (*index, error) {
 	const headerBytes = 12
 	end := len(content) - hash.Size()
@@ -142,7 +143,8 @@ func (x *index) mergeInto(shared []indexEntry) (merged []indexEntry, err error) 
 	if err != nil {
 		return nil, err
 	}
-	own := x.entries // The replacements come first.
+	// The first entries of the split index are the replacements, in order and without a path. The rest are new entries.
+	own := x.entries
 	for i, entry := range shared {
 		if isReplaced[i] {
 			if len(own) == 0 {
@@ -157,8 +159,10 @@ func (x *index) mergeInto(shared []indexEntry) (merged []indexEntry, err error) 
 	return append(merged, own...), nil
 }
 
-// expandBitmap returns a number of bits from words of 64 bits in the compression EWAH. Each marker word has one bit, the number of
-// words that are filled with this bit, and the number of uncompressed words that follow.
+// expandBitmap decompresses a bitmap in Git's format EWAH into length booleans.
+//
+// The bitmap is a series of 64-bit words. A marker word says that a run of words is filled with the same bit: its bit 0 is that bit, and
+// its next 32 bits are the length of the run. Its top 31 bits count the uncompressed words that follow, before the next marker.
 func expandBitmap(words []byte, length int) ([]bool, error) {
 	errTooLong := errors.New("it names an entry that its shared index does not have")
 	r, isSet := &indexReader{rest: words}, make([]bool, length)
@@ -217,11 +221,11 @@ func (r *indexReader) number(size int) (n uint64) {
 	return n
 }
 
-// entry reads the entry that follows one with a path.
+// entry reads one entry. previous is the path of the entry before it, because version 4 stores only how a path differs from that.
 func (r *indexReader) entry(version uint32, previous string) (e indexEntry) {
 	const (
 		submoduleMode             = 0o160000
-		hasMoreFlags, skipsFlag   = 0x4000, 0x4000 // in the first flags, and in the further ones
+		hasMoreFlags, skipsFlag   = 0x4000, 0x4000 // in the first 16 bits of flags, and in the second
 		beforeMode, betweenFields = 24, 12         // the times, the device and the inode; the owner and the size
 	)
 	start := len(r.rest)
@@ -241,6 +245,7 @@ func (r *indexReader) entry(version uint32, previous string) (e indexEntry) {
 		return e
 	}
 	e.path = prefix + string(suffix)
+	// The path ends with a zero byte. Before version 4, zeros also pad the entry to a multiple of 8 bytes.
 	if version == 4 {
 		r.take(1)
 	} else {
@@ -249,7 +254,8 @@ func (r *indexReader) entry(version uint32, previous string) (e indexEntry) {
 	return e
 }
 
-// prefixOf reads how many bytes at the end of the previous path the next one does not share, and returns the others.
+// prefixOf reads how many bytes to drop from the end of the previous path, and returns what remains. The number is one of Git's varints:
+// each byte has 7 bits of it, the top bit says that another byte follows, and 1 is added before each further byte.
 func (r *indexReader) prefixOf(previous string) string {
 	for dropped := 0; ; dropped++ {
 		digit := int(r.number(1))
@@ -264,7 +270,8 @@ func (r *indexReader) prefixOf(previous string) string {
 	}
 }
 
-// extension reads an extension into an index. One whose name begins with a capital is only a cache.
+// extension reads an extension into an index. One whose name begins with a capital is only a cache, and can be skipped. "link" marks a
+// split index.
 func (r *indexReader) extension(into *index) {
 	name := string(r.take(4))
 	data := &indexReader{rest: r.take(int(r.number(4)))}

@@ -16,26 +16,27 @@ import (
 // cannot be rendered. But the list still shows which directories are deployed, and how often, so this file reads it. It also looks for
 // paths in the objects from which Flux generates others, such as a ResourceSet.
 
-// looseValues is the kind of the object that stands for a file of values which no known release has.
+// looseValues is the Kind of the Object that represents a file of Helm values which no known release uses.
 const looseValues = "file of values"
 
 func mayListApplications(name string, content []byte) bool {
 	return strings.Contains(path.Base(name), "values") && bytes.Contains(content, []byte("path:"))
 }
 
-// requestsInValues returns what the values of a chart seem to deploy. Each map with the path of a directory counts as a source of Argo CD.
+// requestsInValues returns requests to render what some Helm values seem to deploy. It walks the values, and treats each map whose field
+// path names a directory as the source of an Application. The Application's name and destination are guessed from the fields around it.
 func (r *Rendering) requestsInValues(o *Object) (requests []request) {
 	var visit func(tree, parent any, keys []string)
 	visit = func(tree, parent any, keys []string) {
-		// Under the key sync, Flux is told the directory that it begins with. That directory is rendered as an entry point anyway, and must
-		// not count as deployed a second time.
+		// In the values with which Flux itself is installed, sync.path is the directory that Flux begins with. That directory is rendered
+		// as an entry point anyway, and must not count as deployed a second time.
 		if key := keys[len(keys)-1]; key != "sync" && r.isSource(Map(tree), Map(parent)) {
 			destination := map[string]any{
 				"name":      Text(parent, "destination", "name"),
 				"namespace": cmp.Or(Text(parent, "destination", "namespace"), Text(tree, "destination", "namespace"), Text(tree, "namespace")),
 			}
 			if key == "source" && len(keys) > 1 {
-				key = keys[len(keys)-2]
+				key = keys[len(keys)-2] // In apps.web.source, the Application's name is web.
 			}
 			for _, q := range r.argoRequests(map[string]any{
 				"metadata": map[string]any{"name": cmp.Or(Text(tree, "name"), Text(parent, "name"), key)},
@@ -74,13 +75,17 @@ func (r *Rendering) isSource(fields, parent map[string]any) bool {
 }
 
 var (
+	// fluxPlaceholders matches the placeholders of a ResourceSet.
 	fluxPlaceholders = regexp.MustCompile(`<<.*?>>`)
-	sourceAlias      = regexp.MustCompile(`^@[^/]*/|/\*\*.*$`)
+	// sourceAlias matches what surrounds the directory in a pattern of an ArtifactGenerator, such as @repo/apps/web/**.
+	sourceAlias = regexp.MustCompile(`^@[^/]*/|/\*\*.*$`)
 )
 
-// generatorProblem returns the problem of an object from which Flux makes others, or copies of directories.
+// generatorProblem is for an object from which Flux makes other objects, or copies of directories. The export cannot render those. So it
+// returns a Problem with all paths that the object names, which keeps the export from editing their files.
 func (r *Rendering) generatorProblem(o *Object) Problem {
 	var paths []string
+	// replaceTexts only serves to visit each string of the spec.
 	replaceTexts(o.Tree["spec"], func(text string) string {
 		for _, name := range r.pathsNamedIn(text) {
 			paths = append(paths, r.repository.matchesOf(fluxPlaceholders.ReplaceAllString(sourceAlias.ReplaceAllString(name, ""), "*"))...)

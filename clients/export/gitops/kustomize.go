@@ -19,11 +19,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
 )
 
-// This file runs Kustomize, as a library, within limits on time and memory. It builds a stage, which is a safe copy of a kustomization in
-// memory (see stage.go). A kustomization that fails becomes a Problem of the output, so that the rest of the repository can still be
-// rendered.
+// This file runs Kustomize, as a library, within limits on time and memory. It builds a stage, which is a copy of a kustomization in
+// memory, without anything that Kustomize would download or run. A kustomization that fails is no error, so that the rest of the repository
+// can still be rendered. It becomes a Problem, which lists the files that it may use, and the export does not edit those.
 
-// settings are what Flux or Argo CD add to the kustomization of a root.
+// settings are what Flux or Argo CD add to a kustomization that they deploy.
 type settings struct {
 	Namespace, NamePrefix, NameSuffix string
 	Patches                           []types.Patch
@@ -55,9 +55,11 @@ func asJSON(value any) []byte {
 	return encoded
 }
 
-// kustomize builds a directory. An empty one stands for a source outside the repository, of which only the settings are known.
+// kustomize copies the kustomization of a directory to the stage, and builds it. The directory is "" if there are only patches: for another
+// repository, or for the output of the Helm release s.installed. The error is for a build that is cancelled or exceeds a limit.
 func (s *stage) kustomize(directory string, added settings) (*output, error) {
 	out := &output{files: s.files, visible: s.visible}
+	// name is how messages refer to what is built.
 	name := "the patches for another repository"
 	if s.installed != nil {
 		name = "the patches for the Helm release " + s.installed.releases[0].Name
@@ -70,6 +72,7 @@ func (s *stage) kustomize(directory string, added settings) (*output, error) {
 	}
 	top, err := s.addRoot(directory, added)
 	if err == nil {
+		// top is the directory's kustomization with the added settings, so any further patches are its own.
 		out.namePrefix, out.nameSuffix, out.hasPatches = top.NamePrefix, top.NameSuffix, len(top.Patches) > len(added.Patches)
 		done := make(chan error, 1)
 		go func() { done <- s.build(out) }()
@@ -101,12 +104,13 @@ func (s *stage) build(out *output) (err error) {
 	kustomizeMu.Lock()
 	defer kustomizeMu.Unlock()
 	jsonpatch.AccumulatedCopySizeLimit = maxCopiedBytes
+	// The kustomization has its own OpenAPI schema, which must not be mixed with that of an earlier or later build.
 	if s.hasSchema {
 		openapi.ResetOpenAPI()
 		defer openapi.ResetOpenAPI()
 	}
 	defer func() {
-		if cause := recover(); cause != nil { // Kustomize does that for some malformed objects.
+		if cause := recover(); cause != nil { // Kustomize panics on some malformed objects.
 			err = fmt.Errorf("Kustomize has crashed: %v", cause)
 		}
 	}()
@@ -125,8 +129,11 @@ func (s *stage) build(out *output) (err error) {
 			return err
 		}
 		o := newObject(firstMap(file))
+		// The objects of a Helm chart were given two extra fields before the build, with their release and its namespace.
 		o.installation = Text(o.Tree, installationKey)
 		o.Namespace = cmp.Or(o.Namespace, Text(o.Tree, releaseNamespaceKey))
+		// A stand-in is a dummy object that has collected the namespace and the name prefix for releases and patches which Kustomize was
+		// not given. It is replaced by those, and any other object is kept.
 		objects = append(objects, s.resolveStandIn(o)...)
 	}
 	out.objects = objects
@@ -143,7 +150,7 @@ const (
 	maxBuildGrowth = 600 << 20
 )
 
-// await returns the result of a build, or else why it is not waited for any longer.
+// await waits for a build, and returns the build's own error as result. limitErr is set instead if ctx ends or the build exceeds a limit.
 func await(ctx context.Context, done <-chan error) (result, limitErr error) {
 	began, heap := time.Now(), liveHeap()
 	ticker := time.NewTicker(20 * time.Millisecond)

@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// This file has the results of rendering a repository. An Object is something that the repository deploys, and its Root says from which
-// directory or file, and by which deployer. Roots form chains: an Application may deploy a directory with further Applications. The first
-// root of a chain is its "start".
+// This file has the results of rendering a repository. An Object is something that the repository deploys. Its Root says from which
+// directory or file, and by which deployer, which is an object of Flux or Argo CD. Roots form chains: an Application may deploy a directory
+// with further Applications. The first root of a chain is its "start".
 
 // Root is one deployment of a directory or a file. A directory that is deployed twice has two roots.
 type Root struct {
@@ -22,12 +22,13 @@ type Root struct {
 	Deployer *Object
 	// Cluster is the name that the deployer has for its cluster, or "".
 	Cluster string
-	// Environment is set if the root follows from a release that is only assumed to exist (see assumed.go). It is taken from the name of
-	// that release's values, such as prod for values-prod.yaml.
+	// Environment is set if the chain begins with a Helm release that nothing in the repository installs, and that is only inferred from a
+	// file of values. It is taken from the name of that file, such as prod for values-prod.yaml.
 	Environment string
 	// Kustomization is the file in Path, or "" if there is none.
 	Kustomization string
-	// HasPatches says that the kustomization has the field patches, and HasReplacements that it or one that it includes has those.
+	// HasPatches says that the kustomization has the field patches. HasReplacements says that it, or a kustomization that it includes, has
+	// the field replacements.
 	HasPatches, HasReplacements bool
 	// NamePrefix and NameSuffix are added to names after the patches of this root.
 	NamePrefix, NameSuffix string
@@ -37,14 +38,14 @@ type Root struct {
 	IsReached bool
 
 	id    string
-	start string          // the first root on the way from which it was found
-	files map[string]bool // see reading.files
+	start string          // the file of the first root of its chain
+	files map[string]bool // those that were read for it; true if they may have objects or values
 
-	output      *output
-	valuesFiles []string       // of its release
-	repeated    string         // see request
-	application map[string]any // see request
-	argoSource  any
+	output      *output        // shared by all roots that render the same input
+	valuesFiles []string       // if it is a Helm release
+	repeated    string         // why it may be deployed to several clusters alike, or ""
+	application map[string]any // the Application of Argo CD that deploys it, or nil
+	argoSource  any            // the source of that Application from which it is rendered
 }
 
 // String names the root for people.
@@ -81,7 +82,8 @@ func (r *Root) StartsIn(name string) bool {
 
 func hasSegments(file, segments string) bool { return strings.Contains("/"+file+"/", "/"+segments+"/") }
 
-// IsOf is like StartsIn, and also takes the name of any directory or file of values that leads to the root.
+// IsOf reports whether a root seems to belong to an environment, such as prod. It is like StartsIn, but also looks for the name in the
+// directories and files of values of every root in the chain.
 func (r *Root) IsOf(name string) bool {
 	for ; r != nil && name != ""; r = r.parent() {
 		if r.StartsIn(name) || r.IsNamedAfter(name) || hasSegments(r.Path+"/"+strings.Join(r.valuesFiles, "/"), name) {
@@ -128,12 +130,12 @@ type Object struct {
 	MadeBy *Object
 	// Patch is set if the object stands for what a patch does to objects from a chart or from another repository.
 	Patch *Patch
-	// IsIncluded says that the object is from a kustomization that others include, and that is probably not deployed by itself.
+	// IsIncluded says that the object is from a base that was rendered alone, although it is probably deployed only through its overlays.
 	IsIncluded bool
 
 	index  int     // among the objects of its root
-	patch  int     // from 1 on, among the patches of the HelmRelease with that index
-	inputs []*Root // others that have some of its values
+	patch  int     // for a patch in postRenderers, its number from 1 on; it has the index of its HelmRelease
+	inputs []*Root // for a release, the roots of the ConfigMaps and Secrets with its values
 
 	installation string // is the same for a release and its objects, within their root
 	isValues     bool   // it is a ConfigMap or a Secret that a HelmRelease has taken in
@@ -192,7 +194,7 @@ func (o *Object) Data() map[string]any {
 	for key, value := range Map(o.Tree, "data") {
 		data[key] = value
 		if o.Kind == "Secret" {
-			decoded, _ := base64.StdEncoding.DecodeString(Text(value)) // An encrypted one says nothing.
+			decoded, _ := base64.StdEncoding.DecodeString(Text(value)) // An encrypted value cannot be decoded, and is of no use.
 			data[key] = string(decoded)
 		}
 	}
@@ -222,7 +224,8 @@ func (r *Root) parent() *Root {
 	return r.Deployer.Root
 }
 
-// Releases returns the releases from whose values an object follows, the nearest first. A release is among its own.
+// Releases returns the Helm releases whose values may affect an object, the nearest first: the object itself if it is a release, the
+// release that has made it, and those that have made its deployers.
 func (o *Object) Releases() (releases []*Object) {
 	if o.Release != nil {
 		releases = append(releases, o)

@@ -34,7 +34,7 @@ func cannotRender(subject, cause string) Problem {
 	return Problem{Message: subject + " cannot be rendered: " + cause, Subject: subject, Cause: cause}
 }
 
-// renderedWithout returns the problem of something of which only a part is missing. The details may be empty.
+// renderedWithout returns the problem of a subject that is rendered, except for the part that gap names. The details may be empty.
 func renderedWithout(subject, gap, details string) Problem {
 	p := Problem{Message: subject + " is rendered without " + gap, Subject: subject, Cause: gap}
 	if details != "" {
@@ -43,7 +43,8 @@ func renderedWithout(subject, gap, details string) Problem {
 	return p
 }
 
-// withPaths returns a problem that may include some files and directories, with all that their kustomizations name.
+// withPaths returns a copy of a problem that may include some files and directories. A directory with a kustomization stands for all that
+// the kustomization names, and any other for all files below it.
 func (r *Rendering) withPaths(p Problem, paths ...string) Problem {
 	p.mayInclude = map[string]bool{}
 	for _, name := range paths {
@@ -65,7 +66,8 @@ func (r *Rendering) withPaths(p Problem, paths ...string) Problem {
 
 var pathWord = regexp.MustCompile(`[^\s"',=:\[\]{}]+`)
 
-// addNamed adds a file to a problem. If that is a kustomization, it may be broken, so each of its words counts as a path.
+// addNamed adds a file to a problem. For a kustomization, it also adds what that includes. The kustomization may be too broken to parse, so
+// each of its words is tried as a path.
 func (r *Rendering) addNamed(p *Problem, name string) {
 	resolved, _, err := r.repository.resolve(name)
 	if _, isKnown := p.mayInclude[name]; isKnown || err != nil {
@@ -99,8 +101,8 @@ func (r *Rendering) addNamed(p *Problem, name string) {
 	}
 }
 
-// ownPaths returns the path in this repository that the URL of a remote resource may stand for, if there is one. Overlays use that to pin
-// a version of their base.
+// ownPaths returns the path in this repository that the URL of a remote resource may stand for, if there is one. An overlay may name its
+// base as github.com/team/repo//base?ref=v1, to stay at a fixed version, and that is still the directory base of this repository.
 func (r *Repository) ownPaths(url string) []string {
 	url, _, _ = strings.Cut(url, "?")
 	if strings.HasPrefix(url, ".") {
@@ -119,7 +121,8 @@ func (r *Repository) ownPaths(url string) []string {
 	return nil
 }
 
-// mayHaveRemote reports whether the URL of one of Git's remotes ends in a name, or Git knows none.
+// mayHaveRemote reports whether a name, such as repo or repo.git, is the last part of the URL of one of Git's remotes. Without any remote,
+// every name may be this repository's.
 func (r *Repository) mayHaveRemote(name string) bool {
 	config, end := strings.ToLower(r.git.config), "/"+strings.ToLower(strings.TrimSuffix(name, ".git"))
 	return !strings.Contains(config, "[remote ") || strings.Contains(config, end+".git") || strings.Contains(config, end+"\n")
@@ -127,7 +130,8 @@ func (r *Repository) mayHaveRemote(name string) bool {
 
 var anyVariable = regexp.MustCompile(`\$\{[^}]*\}|\$ARGOCD_\w+`)
 
-// unresolvedProblems returns a problem if a deployer names paths with variables that get their values only in the cluster.
+// unresolvedProblems returns a problem for each path with a variable that gets its value only in the cluster, such as apps/${env}. The
+// problem includes all paths that fit. deployer is the object of Flux or Argo CD that names the paths.
 func (r *Rendering) unresolvedProblems(deployer *Object, names ...string) (problems []Problem) {
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !anyVariable.MatchString(name) }) {
 		pattern := globPattern(path.Clean(strings.TrimLeft(anyVariable.ReplaceAllString(name, "*"), "/"))) // A value may have slashes.
@@ -167,7 +171,8 @@ func isTemplateOfDeployer(content []byte, objects []Object) bool {
 	if !bytes.Contains(content, []byte("{{")) || !deployerKind.Match(content) {
 		return false
 	}
-	// Values may have placeholders for their chart. Those are in strings, whereas YAML reads any other as a map with an empty key.
+	// A real Application may have {{placeholders}} too, in the values for its chart, but those are inside strings. In a template they are
+	// unquoted. YAML then either fails, so that there are no objects, or reads {{x}} as a map whose key is a map, which is decoded as "".
 	return len(objects) == 0 || slices.ContainsFunc(objects, func(o Object) bool { return hasEmptyKey(o.Tree) })
 }
 
@@ -180,7 +185,8 @@ func hasEmptyKey(tree any) bool {
 	return slices.ContainsFunc(Items(tree), hasEmptyKey)
 }
 
-// templateProblem returns the problem of such a template, which may deploy the paths that it names any number of times.
+// templateProblem returns the problem for a template of objects of Flux or Argo CD. It may deploy each path that it names any number of
+// times.
 func (r *Rendering) templateProblem(name string, content []byte) Problem {
 	return r.withPaths(cannotRender(name, "it is a template of objects of Flux or Argo CD"), r.pathsInTemplate(content)...)
 }
@@ -195,7 +201,7 @@ func (r *Rendering) pathsInTemplate(content []byte) (paths []string) {
 // languages are those in which repositories compute their manifests, by the extension of their files.
 var languages = map[string]string{".jsonnet": "Jsonnet", ".cue": "CUE"}
 
-// languageProblems names the first file in each of those languages.
+// languageProblems returns one problem for each of the languages that the repository uses, which names its first file.
 func (r *Repository) languageProblems() (problems []Problem) {
 	named := map[string]bool{}
 	for _, name := range r.programs {

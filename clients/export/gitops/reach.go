@@ -9,9 +9,11 @@ import (
 	"strings"
 )
 
-// A root is one deployment of a directory or a file, and a start is a root that nothing in the repository deploys, such as the outermost
-// kustomization. Every start is rendered, since any of them may share a file with another. But a repository also has overlays that nobody
-// deploys any more, and lists some Applications twice. This file decides which roots count as deployed, and which are duplicates.
+// A root is one deployment of a directory or a file. A deployer is the object of Flux or Argo CD that deploys a root, and the root's parent
+// is the root that has this deployer. A start is a root without a deployer, such as the outermost kustomization.
+//
+// Every start is rendered, since any of them may share a file with another. But a repository also has overlays that nobody deploys any
+// more, and lists some Applications twice. This file decides which roots count as deployed, and which are duplicates.
 
 const maxNamedRoots = 100
 
@@ -51,7 +53,9 @@ func (r *Repository) isNamedRoot(kustomization string) bool {
 	return slices.Contains(r.Roots, kustomization) || slices.Contains(r.Roots, path.Dir(kustomization))
 }
 
-// MarkReached sets IsReached of all roots. It fails if one that the user has named leads to nothing.
+// MarkReached sets IsReached of the roots that count as deployed. If the user has named paths with --root, those are the roots that follow
+// from these paths, and a path that leads to nothing is an error. Otherwise, if Flux or Argo CD deploys any directory of the repository,
+// they are the roots whose start leads to a deployer. Otherwise all roots count.
 func (r *Rendering) MarkReached() error {
 	if len(r.repository.Roots) > 0 {
 		for _, name := range r.repository.Roots {
@@ -73,7 +77,8 @@ func (r *Rendering) MarkReached() error {
 	return nil
 }
 
-// isEntry reports whether a deployer, which may be nil, shows that a cluster is deployed from its start.
+// isEntry reports whether a deployer, which may be nil, shows that a cluster is deployed from its start. A HelmRelease does not, as an
+// unused overlay may have one too. Nor does a deployer in a directory of examples.
 func (r *Rendering) isEntry(start string, deployer *Object) bool {
 	return deployer != nil && !isHelmRelease(deployer) && !r.repository.IsSample(start)
 }
@@ -95,6 +100,7 @@ func (r *Rendering) markFrom(name string) (found bool) {
 		return d != nil && slices.ContainsFunc(declaredIn[kindAndName{d.Kind, d.Name}], d.Root.Reads)
 	}
 	for _, o := range r.Objects {
+		// An object with IsIncluded is from a base that was rendered alone. It is deployed only through its overlays.
 		for root := o.Root; root != nil && !o.IsIncluded; root = root.parent() {
 			if isNamed(root) {
 				o.Root.IsReached, found = true, true
@@ -104,7 +110,11 @@ func (r *Rendering) markFrom(name string) (found bool) {
 	return found
 }
 
-// IsListedWith reports whether two objects are the same object in the cluster, because their Application reaches Argo CD on two paths.
+// IsListedWith reports whether two objects are the same object in the cluster, because their Application reaches Argo CD on two paths. For
+// example, a parent Application may deploy the file with that Application, while a kustomization lists the same file.
+//
+// It first checks that the objects are rendered alike by the same Application. It then climbs to the first ancestors that differ, and
+// checks whether those belong to one installation of Argo CD.
 func (o *Object) IsListedWith(other *Object) bool {
 	a, b := o.Root, other.Root
 	isAlike := a.output == b.output && o.index == other.index && o.Namespace == other.Namespace
@@ -115,20 +125,25 @@ func (o *Object) IsListedWith(other *Object) bool {
 		a, b = a.parent(), b.parent()
 	}
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(a.files)), b.Reads) {
-		return false // Each has an Application of its own.
+		return false // The ancestors share no file, so each declares an Application of its own.
 	}
 	if a.Deployer == nil {
 		a, b = b, a
 	}
 	if a.Deployer != nil && b.Deployer == nil && a.Path == b.Path {
-		return true // A parent lists the directory, and so leaves its kustomization unused.
+		// An Application deploys the directory as plain files. Its kustomization is then unused, and was only rendered as a start.
+		return true
 	}
-	// The clusters of two installations have the same name, and nothing but the paths and the names of the parents tells them apart.
+	// Two installations of Argo CD may use the same name for different clusters, such as in-cluster. Only the paths and the names of the
+	// ancestors tell them apart. Take them for one installation if their starts are in the same part of the repository, their deployers are
+	// not two copies with one name, and neither mentions an environment that the other does not.
 	areTogether := isWithin(a.start, path.Dir(b.start)) || isWithin(b.start, path.Dir(a.start))
 	haveOneName := a.Deployer != nil && b.Deployer != nil && a.Deployer.Name == b.Deployer.Name
 	return areTogether && !haveOneName && a.MentionsSameEnvironments(b)
 }
 
+// isSameApplication reports whether two roots come from Applications with the same name, destination and source path. A root's id is its
+// start followed by those.
 func (r *Root) isSameApplication(other *Root) bool {
 	return r.application != nil && other.application != nil && strings.TrimPrefix(r.id, r.start) == strings.TrimPrefix(other.id, other.start)
 }

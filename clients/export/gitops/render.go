@@ -12,9 +12,14 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/helmchart"
 )
 
-// This file renders a whole repository. It begins with each "start", such as a kustomization that no other includes. If the output has
-// deployers, such as Applications of Argo CD, each gives "requests" to render further directories or charts, and so on. Each rendered
-// request is a Root, and a "closure" has the objects of all roots that follow from one start.
+// This file renders a whole repository. Take a kustomization clusters/prod that has an Application of Argo CD for the directory apps/web.
+//
+// Rendering begins at clusters/prod, because nothing in the repository includes or deploys it. Such an entry point is a "start". Its output
+// has the Application, which is a "deployer": an object of Flux or Argo CD that deploys something. The deployer gives a "request" to render
+// apps/web, whose output may have further deployers. Each rendered directory, file or chart is a Root, here clusters/prod and apps/web. A
+// "closure" collects the objects of all roots that follow from one start.
+//
+// What cannot be rendered is no error, but a Problem. It lists the files that the broken part may use, and the export does not edit those.
 //
 // The outputs are cached with the files that they were made from. Rendering again with a few edited files rebuilds only the roots that read
 // those files.
@@ -29,24 +34,25 @@ type Rendering struct {
 
 	repository *Repository
 	starts     []start
-	replaced   map[string][]byte    // the content of files that differ from those on the disk
-	outputs    map[string][]*output // by the key of their request; all renderings of a repository share them
-	holders    holders
-	roots      int
-	pastLimit  map[*chart][]*helmchart.Result
+	replaced   map[string][]byte              // the content of files that differ from those on the disk
+	outputs    map[string][]*output           // by the key of their request; all renderings of a repository share them
+	holders    holders                        // the ConfigMaps, Secrets and sources that Flux's objects may refer to
+	roots      int                            // how many requests the deployers have made, for maxRoots
+	pastLimit  map[*chart][]*helmchart.Result // the failures of each chart that ran out of time or memory
 
 	deploysDirectories bool // Flux or Argo CD deploys a directory of the repository, even if it takes no object from there
 }
 
 // start is a root that no object of the repository deploys: a kustomization that no other includes, a file that nothing reads, or an
-// assumed release.
+// assumed release. A release is assumed for a chart, or a file such as values-prod.yaml, that nothing in the repository installs, because a
+// script probably does.
 type start struct {
 	file       string
 	isIncluded bool // it is a kustomization that others include, which may be deployed by itself all the same
 	isOverlay  bool // it is included, but probably is deployed by itself too
 
-	release     *chartRequest
-	environment string // see Root
+	release     *chartRequest // set for an assumed release, whose file is its file of values, or else Chart.yaml
+	environment string        // of an assumed release, such as prod for values-prod.yaml
 }
 
 // request says what to render for a root. At most one of path, files and release is set.
@@ -55,30 +61,30 @@ type request struct {
 	path     string   // a directory for Kustomize
 	files    []string // plain manifests
 	release  *chartRequest
-	settings settings
+	settings settings // what the deployer adds to the kustomization, such as patches
 
-	source              string // see Root.Path
+	source              string // the directory or file in the repository, or "" if it is elsewhere
 	cluster             string
 	repeated            string // why it may be deployed to several clusters alike, or ""
 	defaultNamespace    string
 	variables           map[string]string // for Flux's substitution
-	hasUnknownVariables bool
-	inputs              map[string]bool // files from which the request itself was read; see reading.files
+	hasUnknownVariables bool              // the cluster provides further variables
+	inputs              map[string]bool   // further files that have shaped the request, as in output.files
 
 	application map[string]any // of Argo CD, also if a set makes it
 	argoSource  any            // the one of its sources that is rendered
 }
 
-// output is what a request has given.
+// output is the result of rendering a request.
 type output struct {
 	objects  []Object // without their root
 	problems []Problem
-	files    map[string]bool   // see reading.files
-	visible  map[string]bool   // see reading.visible
-	replaced map[string][]byte // see Rendering
+	files    map[string]bool   // those that were read; true if they may have objects or values
+	visible  map[string]bool   // further files that the templates of a chart could read
+	replaced map[string][]byte // the edited files with which it was rendered
 	isFailed bool
 
-	kustomization, namePrefix, nameSuffix string // see Root
+	kustomization, namePrefix, nameSuffix string // These and the next are copied to the Root.
 	hasPatches, hasReplacements           bool
 }
 
@@ -90,8 +96,8 @@ type closure struct {
 	reached  map[string]bool // the files of all roots that were rendered
 
 	seen          map[string]bool // the ids of their requests
-	deploysItself bool
-	installed     int // how many of the objects have been searched for HelmReleases
+	deploysItself bool            // one of its deployers deploys the start's own file
+	installed     int             // how many of the objects have been searched for HelmReleases
 }
 
 // Render finds the roots of the repository, and renders each.
@@ -161,6 +167,7 @@ func (r *Rendering) expand(ctx context.Context, c *closure, q request, deployer 
 	}
 	for queue := []pending{{q, deployer}}; len(queue) > 0; queue = queue[1:] {
 		objects, err := r.addRoot(ctx, c, queue[0].request, queue[0].deployer)
+		// For a kustomization that others include, only its own objects are needed. Its deployers are followed from those others.
 		if err != nil || c.start.isIncluded {
 			return err
 		}
@@ -197,8 +204,10 @@ func (r *Rendering) addRoot(ctx context.Context, c *closure, q request, deployer
 	if err != nil {
 		return nil, err
 	}
+	// This start is the assumed release without any file of values. If it cannot be rendered, the chart needs such a file, so the release
+	// does not exist.
 	if c.start.environment == defaultEnvironment && deployer == nil && len(out.problems) > 0 {
-		return nil, nil // The chart needs one of its files of values.
+		return nil, nil // Its problems do not count.
 	}
 	if !c.start.isIncluded { // Those that include it have the same problems.
 		c.problems = append(c.problems, out.problems...)
@@ -206,16 +215,20 @@ func (r *Rendering) addRoot(ctx context.Context, c *closure, q request, deployer
 	if out.isFailed {
 		return nil, nil
 	}
+	// A file that a closure has reached is not tried as a start of its own. If the start is a symbolic link to a manifest, the link's
+	// target must still be tried, because it may be deployed by itself as well.
 	for name, isContent := range out.files {
-		isBehindLink := isContent && q.source == c.start.file && name != c.start.file // That file may be deployed as well.
+		isBehindLink := isContent && q.source == c.start.file && name != c.start.file // A single file reads another only through a link.
 		if !isBehindLink {
 			c.reached[name] = true
 		}
 	}
 	if _, readsStart := out.files[c.start.file]; readsStart && deployer != nil {
-		// Another chart may get the same file of values.
+		// A deployer has led back to the start's file. For an assumed release, that file has values, and another chart may get the same
+		// values. So it counts only if the deployer installs the same chart.
 		c.deploysItself = c.deploysItself || c.start.release == nil || c.start.release.Directory == q.source
 	}
+	// isEntry is false for a HelmRelease and for examples, which do not show that the cluster is deployed from this repository.
 	if q.source != "" && r.isEntry(c.start.file, deployer) && deployer.Kind != helmfileKind {
 		r.deploysDirectories = true
 	}
@@ -239,7 +252,8 @@ func isRecursive(q request, deployer *Object) bool {
 	return levels >= mostLevels
 }
 
-// place returns the objects of an output as one root deploys them.
+// place creates the Root for a request, and returns copies of the output's objects for it, with Flux's variables and the default namespace
+// filled in. The output itself is cached, and shared with other roots.
 func place(out *output, q request, s start, deployer *Object) []*Object {
 	root := &Root{
 		Path: q.source, Deployer: deployer, Cluster: q.cluster, Environment: s.environment, repeated: q.repeated,
@@ -280,7 +294,7 @@ func linkReleases(objects []*Object, deployer *Object) {
 			rendered[o.installation] = o
 		}
 		if isOfFlux && o.Release.Application == "" {
-			release := *o.Release // Other roots have the same output.
+			release := *o.Release // Copy it, because other roots share the output.
 			release.HelmRelease = deployer
 			o.Release = &release
 		}
@@ -310,6 +324,8 @@ func (r *Rendering) deployedBy(o *Object) ([]request, []Problem) {
 		return r.applicationSetRequests(o)
 	case o.Kind == helmfileKind:
 		return r.helmfileRequests(o), nil
+	// The next three are Helm values without a rendered chart: of a release, of a file that no release uses, and of a HelmRelease whose
+	// chart is elsewhere. Such values may list Applications for the chart to create.
 	case o.Release != nil && !o.Release.IsRendered, o.Kind == looseValues, isHelmRelease(o) && r.chartOf(o) == "":
 		return r.requestsInValues(o), nil
 	case o.Is("fluxcd.controlplane.io", "ResourceSet"), o.Is("source.extensions.fluxcd.io", "ArtifactGenerator"):
@@ -319,10 +335,13 @@ func (r *Rendering) deployedBy(o *Object) ([]request, []Problem) {
 	}
 }
 
-// isDeployer reports whether an object matters only through what it deploys.
+// isDeployer reports whether an object matters only through what it deploys, so that it is left out of Rendering.Objects. Besides the
+// objects of Flux and Argo CD, that holds for a helmfile, and for a file, ConfigMap or Secret with Helm values.
 func isDeployer(o *Object) bool {
 	if o.Patch != nil {
-		return false // What it is for cannot be rendered, so nothing shows what that deploys.
+		// This is a patch for an object that cannot be rendered, such as a remote HelmRelease. No other object shows the effect of the
+		// patch, so it has to stay in the result.
+		return false
 	}
 	isOfArgo := o.Is(argoGroup, "Application") || o.Is(argoGroup, "ApplicationSet")
 	isOfFlux := o.Is(fluxKustomizeGroup, "Kustomization") || isHelmRelease(o) || o.isValues
@@ -352,7 +371,9 @@ func (r *Rendering) render(ctx context.Context, q request) (out *output, err err
 		return nil, err
 	}
 	out.replaced = r.replaced
-	r.outputs[key] = append(known[:min(len(known), 1)], out) // The first is that of the files on the disk, which most trials leave alone.
+	// Keep two outputs for each request: the first and the newest. The first is made from the files on the disk, and stays valid for most
+	// of the edits that the export tries.
+	r.outputs[key] = append(known[:min(len(known), 1)], out)
 	return out, nil
 }
 
@@ -375,6 +396,7 @@ func (r *Rendering) renderFiles(names []string) *output {
 	out := &output{files: reading.files}
 	for _, name := range names {
 		content, err := reading.read(name)
+		// A single file may be a start, and so may also be a helmfile, or Helm values that list Applications.
 		isAlone := err == nil && len(names) == 1
 		isOfChart := r.repository.chartAround(name) != ""
 		if isAlone && listsReleases(name, content) {
@@ -382,7 +404,7 @@ func (r *Rendering) renderFiles(names []string) *output {
 			continue
 		}
 		if isAlone && !isOfChart && mayListApplications(name, content) {
-			values, _ := reading.values(name) // A template lists none.
+			values, _ := reading.values(name) // A file that cannot be parsed, such as a template, lists no Applications.
 			out.objects = append(out.objects, Object{Kind: looseValues, Name: name, Tree: values})
 		}
 		if err == nil && !mayHaveObjects(content) {
@@ -405,24 +427,24 @@ func (r *Rendering) renderFiles(names []string) *output {
 }
 
 func mayHaveObjects(content []byte) bool {
-	isUTF16 := bytes.IndexByte(content, 0) >= 0
+	isUTF16 := bytes.IndexByte(content, 0) >= 0 // Its text has zero bytes, so a search for "kind" would fail.
 	return isUTF16 || bytes.Contains(content, []byte("kind"))
 }
 
-// collect sets the objects and problems of the rendering.
+// collect sets the objects and problems of the rendering. Problems with the same message become one, with the files of all.
 func (r *Rendering) collect(closures []*closure) {
-	named := map[string]int{}
+	indexOf := map[string]int{} // in r.Problems, by message
 	for _, c := range closures {
 		r.Objects = append(r.Objects, slices.DeleteFunc(c.objects, isDeployer)...)
 		for _, problem := range c.problems {
-			if _, ok := named[problem.Message]; !ok {
-				named[problem.Message] = len(r.Problems)
+			if _, ok := indexOf[problem.Message]; !ok {
+				indexOf[problem.Message] = len(r.Problems)
 				r.Problems = append(r.Problems, r.withPaths(problem))
 			}
-			maps.Copy(r.Problems[named[problem.Message]].mayInclude, problem.mayInclude)
+			maps.Copy(r.Problems[indexOf[problem.Message]].mayInclude, problem.mayInclude)
 		}
 	}
 	r.Problems = append(r.Problems, r.repository.languageProblems()...)
-	r.dropSecondListings()
-	r.findDeployedBases()
+	r.dropSecondListings() // objects that several ApplicationSets deploy to the same cluster
+	r.findDeployedBases()  // included kustomizations that seem to be deployed by themselves too
 }

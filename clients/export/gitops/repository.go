@@ -23,27 +23,29 @@ import (
 const (
 	// maxEntries bounds the files and directories that are listed.
 	maxEntries = 1_000_000
-	// maxFileBytes is the size of the largest file that is read. Without the schemas of its CRDs, it must fit into textfile.MaxBytes.
+	// maxFileBytes is the size of the largest file that is read. The schemas of CRDs, which make files that large, are then cut out, and
+	// the rest must fit into textfile.MaxBytes.
 	maxFileBytes = 128 << 20
 )
 
 // Repository is a Git repository, and the part of it that may be written to. All paths in this package have slashes, and begin at its top.
 type Repository struct {
-	// ReleaseNames has the releases that run, by the name of their chart. Render uses it for the charts that nothing here installs.
+	// ReleaseNames has the names of the Helm releases that run in the cluster, by the name of their chart. Render uses it to name the
+	// releases of charts that nothing in the repository installs.
 	ReleaseNames map[string][]string
-	// Roots are the paths that NameRoots was given.
+	// Roots are the paths from which the cluster is deployed, if the user has named them with --root.
 	Roots []string
 
-	*workTree
-	writable string   // a directory or a file
-	files    []string // sorted
-	programs []string // the files of Helmfile, Jsonnet and CUE that are not YAML
-	scripts  []string // those of shells, make and Terraform
+	*workTree          // gives access to the files that Git tracks, and to no others
+	writable  string   // a directory or a file
+	files     []string // the YAML and JSON files and the kustomizations, sorted
+	programs  []string // the files of Helmfile, Jsonnet and CUE that are not YAML
+	scripts   []string // the files of shells, make and Terraform
 
 	charts     map[string]*chart // by their directory
-	scripted   *scriptFacts      // nil until they are needed
+	scripted   *scriptFacts      // what the scripts install and write; nil until that is needed
 	helm       helmchart.Renderer
-	heapAtOpen uint64
+	heapAtOpen uint64 // the baseline for the limit on the memory that rendering may take
 }
 
 // Open lists the repository around a directory or a file, which is the part that may be written to.
@@ -62,6 +64,7 @@ func Open(writable string) (*Repository, error) {
 		return nil, err
 	}
 	top, listed := findTop(resolved), "."
+	// Outside of Git, a single file may be all that there is. Open its directory, but list only the file.
 	if top == resolved && !info.IsDir() {
 		top, listed = filepath.Dir(resolved), filepath.Base(resolved)
 	}
@@ -86,9 +89,9 @@ func (r *Repository) Close() error {
 	return r.root.Close()
 }
 
-// checkLinks returns an error if a path passes through a link that Git tracks, and ends at something that Git does not track. Otherwise a
-// commit could replace the directory that a CI job passes to --write by a link. The export would then read another repository, or files
-// outside of any.
+// checkLinks returns an error if a path passes through a symbolic link that Git tracks, and ends at something that Git does not track.
+// Suppose that a CI job runs with --write deploy. A hostile commit could replace the directory deploy by a link. The export would then read
+// another repository, or files outside of any.
 func checkLinks(name, resolved string) error {
 	for link := filepath.Clean(name); link != filepath.Dir(link); link = filepath.Dir(link) {
 		if _, err := os.Readlink(link); err != nil {
@@ -109,17 +112,19 @@ func checkLinks(name, resolved string) error {
 		from, _ := tree.relative(filepath.Join(directory, filepath.Base(link)))
 		to, _ := tree.relative(resolved)
 		_, _, targetErr := tree.resolve(to)
-		leaves := tree.entry(from) != nil && targetErr != nil
+		leavesTrackedFiles := tree.entry(from) != nil && targetErr != nil
 		if err := tree.root.Close(); err != nil {
 			return err
 		}
-		if leaves {
+		if leavesTrackedFiles {
 			return fmt.Errorf("%s is a link in Git that leads out of the tracked files: name its target if you trust it", link)
 		}
 	}
 	return nil
 }
 
+// findTop returns the top of the repository around a path. Outside of Git, that is the working directory if it is above the path and is not
+// the home directory, and otherwise the path itself.
 func findTop(writable string) string {
 	if top := gitTop(writable); top != "" {
 		return top
@@ -163,8 +168,8 @@ func (r *Repository) findFiles(listed string) error {
 	return err
 }
 
-// UntrackedFiles returns the YAML files that the export would have read if Git tracked them. They only help to explain a result, so the
-// search ends after 10,000 entries, of which it sees nothing but the names.
+// UntrackedFiles returns the YAML files that the export would have read if Git tracked them. It looks only at names, and opens no file. The
+// list only helps to explain a result, so the search ends after 10,000 entries.
 func (r *Repository) UntrackedFiles() (names []string) {
 	const mostEntries = 10_000
 	entries := 0
@@ -249,13 +254,13 @@ func (r *Repository) MayWrite(name string) bool {
 	return err == nil && resolved == name
 }
 
-// Contains reports whether a path is below the directory that the user has named, although it may not be written to.
+// Contains reports whether a path is within the directory or file that was passed to Open, even if it is hidden.
 func (r *Repository) Contains(name string) bool { return isWithin(name, r.writable) }
 
-// Covers reports whether a path is within the part that may be written to.
+// Covers is like Contains, but is false for hidden directories. Unlike MayWrite, it does not check for submodules and links.
 func (r *Repository) Covers(name string) bool { return isWithin(name, r.writable) && !r.isHidden(name) }
 
-// IsNamed reports whether a path is the part that may be written to, and that is less than the whole repository.
+// IsNamed reports whether a path is exactly the one that was passed to Open, unless that is the whole repository.
 func (r *Repository) IsNamed(name string) bool { return name == r.writable && name != "." }
 
 // WritableFiles returns the files with YAML or JSON that may be written to.

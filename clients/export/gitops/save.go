@@ -12,7 +12,8 @@ import (
 // This file writes the edited files to the disk, either all or none. It first puts the old and the new content of each file into temporary
 // files, and then renames the new ones into place. If a rename fails, it renames the old ones back.
 
-// Change is the new content of a file. Like all content in this package, it is without the schemas of CRDs.
+// Change is the old and the new content of a file. As everywhere in this package, the schemas of CRDs are replaced by empty lines, because
+// they are slow to parse. Save puts them back.
 type Change struct {
 	Path          string
 	Before, After []byte
@@ -27,10 +28,11 @@ type replacement struct {
 // Save makes all changes or none. It fails if a file has changed since it was read.
 func (r *Repository) Save(changes []Change) error { return r.save(changes, r.root.Rename) }
 
+// save is Save with the function that moves a file into place, so that a test can make it fail.
 func (r *Repository) save(changes []Change, rename func(from, to string) error) error {
 	var replacements []replacement
 	defer func() {
-		for _, done := range replacements { // Those that were renamed are gone.
+		for _, done := range replacements { // Errors are ignored, as the files that were renamed are gone.
 			_, _ = r.root.Remove(done.before), r.root.Remove(done.after)
 		}
 	}()
@@ -57,7 +59,8 @@ func (r *Repository) save(changes []Change, rename func(from, to string) error) 
 	return nil
 }
 
-// prepare writes the old and the new content of a file beside it. Taking a change back then needs no room on the disk.
+// prepare writes the old and the new content of a file into temporary files beside it. Undoing a change is then only a rename, which works
+// even on a full disk.
 func (r *Repository) prepare(change Change, to replacement) error {
 	if !r.MayWrite(change.Path) {
 		return errors.New("it is outside the directory that may be written to")

@@ -16,9 +16,11 @@ import (
 
 const schemaKey = "openAPIV3Schema"
 
-// eachSchema yields the text before each schema and the schema, and at last the rest without one.
+// eachSchema splits a text at its schemas. For each schema it yields the text since the previous one, and the schema. At last it yields the
+// remaining text, with a nil schema.
 func eachSchema(text []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(before, schema []byte) bool) {
+		// done is the end of what has been yielded, and from is where the search goes on.
 		for done, from := 0, 0; ; {
 			at := bytes.Index(text[from:], []byte(schemaKey))
 			if at < 0 {
@@ -42,9 +44,10 @@ func eachSchema(text []byte) iter.Seq2[[]byte, []byte] {
 	}
 }
 
-// schemaInYAML returns the lines below a key that is alone on its line, as far as they are indented further.
+// schemaInYAML returns the range of the lines that are indented below the schemaKey at the offset key. ok is false unless that key is alone
+// on its line.
 func schemaInYAML(text []byte, key int) (begin, end int, ok bool) {
-	line := len(bytes.TrimRight(text[:key], " "))
+	line := len(bytes.TrimRight(text[:key], " ")) // where the key's line begins, so key-line is its indentation
 	rest := text[key+len(schemaKey):]
 	if line > 0 && text[line-1] != '\n' {
 		return 0, 0, false
@@ -96,7 +99,7 @@ func emptyLinesFor(schema []byte) []byte {
 	return bytes.Repeat([]byte("\n"), bytes.Count(schema, []byte("\n")))
 }
 
-// cutSchemas returns a text without its schemas, and each of those.
+// cutSchemas returns a text with empty lines in place of its schemas, and the schemas for restoreSchemas.
 func cutSchemas(text []byte) (rest []byte, schemas [][]byte) {
 	if !bytes.Contains(text, []byte(schemaKey)) {
 		return text, nil
@@ -125,7 +128,8 @@ func restoreSchemas(text []byte, schemas [][]byte) (whole []byte, err error) {
 	return whole, nil
 }
 
-// shrinkCRDs empties the spec of the CRDs that are still large, as those in YAML's flow style are, and reports whether there was one.
+// shrinkCRDs empties the spec of each CRD that is still large, and reports whether there was one. cutSchemas misses a schema in YAML's flow
+// style, for example.
 func shrinkCRDs(documents []*yaml.Node) (hasShrunk bool) {
 	const mostNodes = 2000
 	for _, document := range documents {

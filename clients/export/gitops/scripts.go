@@ -12,22 +12,29 @@ import (
 // that the rendering lacks. A file that a script writes must not be edited, because the next run would undo the edit.
 
 var (
-	scriptName  = regexp.MustCompile(`\.(sh|bash|mk|tf)$|^(Makefile|[Jj]ustfile|Jenkinsfile)$`)
+	// scriptName matches the names of shell scripts, Makefiles and the like, and Terraform files.
+	scriptName = regexp.MustCompile(`\.(sh|bash|mk|tf)$|^(Makefile|[Jj]ustfile|Jenkinsfile)$`)
+	// helmCommand matches helm install or helm upgrade with its continuation lines, or a helm_release of Terraform up to its chart.
 	helmCommand = regexp.MustCompile(`helm(?: +(?:upgrade|install)\b(?:.*\\\r?\n)*.*|_release"(?s:.*?)\bchart *=.*)`)
 
 	// pipelineName matches the YAML files that have commands.
 	pipelineName = regexp.MustCompile(`(^|/)(\.[^/]+/|\.gitlab-ci|[Tt]askfile)`)
 	// generatorCommand matches the programs that may write a whole directory of manifests.
 	generatorCommand = regexp.MustCompile(`(?i)jsonnet|kustomize|helm\w*\W+template|\b(cue|tk|ytt|kcl|pkl|cdk8s|gomplate|helmfile)\b`)
-	// outputWord matches a redirection, an option for the output, or a target of make, with the path.
-	outputWord   = regexp.MustCompile(`(?:[^->=]>|\s(?:-o|-m|--multi|--out(?:put|file)?(?:-dir|-files?)?)[ =])\s*["']?([^\s"';|&>]+)|^([^\s:=#]+\.(?:ya?ml|json)):`)
-	assignment   = regexp.MustCompile(`(?m)^\s*(?:export\s+)?(\w+)\s*[:?]?=\s*["']?([^\s"']{1,200})["']?\s*$`)
+	// outputWord matches a path that a command writes: after >, after an option such as -o or --output-dir, or as a target of make.
+	outputWord = regexp.MustCompile(`(?:[^->=]>|\s(?:-o|-m|--multi|--out(?:put|file)?(?:-dir|-files?)?)[ =])\s*["']?([^\s"';|&>]+)|^([^\s:=#]+\.(?:ya?ml|json)):`)
+	// assignment matches a line such as OUT=deploy or OUT := deploy.
+	assignment = regexp.MustCompile(`(?m)^\s*(?:export\s+)?(\w+)\s*[:?]?=\s*["']?([^\s"']{1,200})["']?\s*$`)
+	// variableWord matches the use of a variable in a shell or in make, such as $OUT, $(OUT) or $@, and make's wildcard %.
 	variableWord = regexp.MustCompile(`\$+(?:\(([^)]*)\)|\{([^}]*)\}|(\w+|[*@<]))|%`)
 )
 
-// scriptFacts is what the scripts and pipelines of a repository do. Each map has the script by a path.
+// scriptFacts is what the scripts and pipelines of a repository do. installs maps the directory of a chart to a script that installs it,
+// and writes maps a file or a directory to a script that writes it.
 type scriptFacts struct{ installs, writes map[string]string }
 
+// readScripts searches the scripts and all YAML files (r.files), once. Commands of Helm count in any of them, and outputs only in scripts
+// and pipelines.
 func (r *Repository) readScripts() *scriptFacts {
 	if r.scripted != nil {
 		return r.scripted
@@ -49,7 +56,8 @@ func (r *Repository) readScripts() *scriptFacts {
 	return r.scripted
 }
 
-// pathsInScript returns the paths that a word may mean. It may begin at the script, at the top, or at a variable for one of those.
+// pathsInScript returns the paths that a word of a script may mean. The working directory is unknown, so the word may be relative to the
+// top of the repository or to the script. A leading variable, as in $ROOT/chart, is taken to be one of those two.
 func pathsInScript(script, word string) []string {
 	if strings.HasPrefix(word, "$") {
 		_, word, _ = strings.Cut(word, "/")
@@ -76,6 +84,8 @@ func (r *Repository) addOutputs(script, text string) {
 		line, _, _ = strings.Cut(line, "#")
 		for _, match := range outputWord.FindAllStringSubmatch(line, 10) {
 			for _, name := range pathsInScript(script, variableWord.ReplaceAllStringFunc(match[1]+match[2], expand)) {
+				// Unknown variables match any name. A pattern such as *.yaml would match too much, and is skipped. A path without the
+				// extension of a manifest, such as a directory, counts only if the command is a known generator of manifests.
 				pattern := variableWord.ReplaceAllString(name, "*")
 				isAnything := strings.Trim(strings.TrimSuffix(pattern, path.Ext(pattern)), "*/.") == ""
 				if isAnything || (!isManifest(name) && !generatorCommand.MatchString(variableWord.ReplaceAllStringFunc(line, expand))) {
@@ -101,7 +111,8 @@ func (r *Repository) GeneratorOf(file string) string {
 			return script
 		}
 	}
-	// Jsonnet and CUE may be run from anywhere. Whole workloads beside them are probably their output, whereas a patch has no image.
+	// The command that runs Jsonnet or CUE may be outside the repository. A whole workload in or below the directory of such a program is
+	// probably its output. A handwritten patch is not, and can be told apart because it names no image.
 	for _, program := range r.programs {
 		if languages[path.Ext(program)] == "" || !isWithin(file, path.Dir(program)) {
 			continue

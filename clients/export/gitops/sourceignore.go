@@ -6,9 +6,10 @@ import (
 	"strings"
 )
 
-// fluxIgnores reports whether a source of Flux leaves a file out, so that an edit of it would never reach the cluster. The rules come from
-// .sourceignore and from the source's field ignore. They are written like those of .gitignore, but can include a file of an excluded
-// directory. They do not affect which files the export reads.
+// fluxIgnores reports whether a source of Flux, such as a GitRepository, leaves a file out, so that an edit of the file would never reach
+// the cluster. The rules come from .sourceignore and from the source's field ignore. They do not affect which files the export reads.
+//
+// As in .gitignore, the last rule that matches decides. Unlike there, a rule with ! can include a file of an excluded directory.
 func fluxIgnores(rules, file string) bool {
 	segments := strings.Split(file, "/")
 	for _, rule := range slices.Backward(strings.Split(strings.TrimPrefix(rules, "\ufeff"), "\n")) {
@@ -33,9 +34,11 @@ func coversFile(pattern string, segments []string) bool {
 		pattern = "**/" + pattern
 	}
 	if strings.HasSuffix(pattern, "/**") {
-		pattern += "/*" // It matches what is in a directory, and not that itself.
+		pattern += "/*" // dir/** matches what is in the directory, but not dir itself.
 	}
-	ends := []int{0} // how many segments the parts so far can match, in ascending order
+	// Match the pattern part by part. ends has each number of leading segments that the parts so far can match, in ascending order. There
+	// may be several, because ** matches any number of segments. Segments that remain at the end are below a matching directory.
+	ends := []int{0}
 	for part := range strings.SplitSeq(strings.TrimPrefix(pattern, "/"), "/") {
 		var next []int
 		for i := ends[0]; i < len(segments); i++ {

@@ -23,9 +23,11 @@ import (
 // system in memory, which is called the "stage". The copy has only the fields that this package knows, and every file in it has a generated
 // name, such as staged7.
 //
-// A part that cannot be copied, such as a remote resource, is a "gap". See gaps.go.
+// A part that cannot be copied, such as a remote resource, is a "gap". The rest is still built. The gap is recorded as a Problem, which
+// keeps the export from editing the files that the missing part may use.
 
-// These limit one root. Each inclusion counts, so a few levels of directories that are included twice cannot grow without end.
+// These limit one stage. A directory counts each time that it is included, so a few levels that each include the next twice cannot grow
+// without end.
 const (
 	maxStagedFiles = 20_000
 	maxStagedNodes = 1_000_000
@@ -39,21 +41,23 @@ const stagedRoot = "/staged1"
 
 var stagedName = regexp.MustCompile(`[./]*staged\d+`)
 
+// stage is the copy of one kustomization with all that it includes.
 type stage struct {
-	*reading
+	*reading  // reads files of the repository, and records which
 	ctx       context.Context
 	fs        filesys.FileSystem
 	originals map[string]string   // the path of each staged name in the repository
-	standIns  map[string][]Object // by the kind of the object that stands in for them
+	standIns  map[string][]Object // unstaged objects, by the kind of the dummy object that is built in their place
 	problems  []Problem
 
-	installed     *installation // the release whose output is to be patched, or nil
-	installations int
+	installed     *installation // the Helm release whose output is to be patched, or nil
+	installations int           // how many Helm releases have been added, to number them
 
+	// These say that some kustomization has the field openapi, or the field replacements.
 	hasSchema, hasReplacements bool
 
 	open         []string // the directories that are being added, outermost first
-	nodes, bytes int
+	nodes, bytes int      // how much has been staged, for the limits
 }
 
 func newStage(ctx context.Context, r *reading) *stage {
@@ -63,13 +67,14 @@ func newStage(ctx context.Context, r *reading) *stage {
 // level is a kustomization that is being added to the stage.
 type level struct {
 	*stage
-	directory, staged string
-	file              string // for messages
-	scope             *scope
+	directory, staged string   // its directory in the repository, and on the stage
+	file              string   // for messages
+	scope             *scope   // which objects its patches can refer to, and whether gaps may hide others
 	unstaged          []Object // what Kustomize is not given: its Helm releases, and its patches for objects in gaps
 }
 
-// addRoot adds the directory that is to be built, and returns its kustomization.
+// addRoot adds the directory that is to be built, with the settings that Flux or Argo CD add, and returns its kustomization. The directory
+// is "" if there are only patches: for the output of s.installed, or else for another repository, all of whose objects are a gap.
 func (s *stage) addRoot(directory string, added settings) (k *types.Kustomization, err error) {
 	inScope := newScope()
 	switch {
@@ -96,8 +101,10 @@ func (s *stage) addRoot(directory string, added settings) (k *types.Kustomizatio
 	return k, err
 }
 
-// resourcesBelow returns the resources of the kustomization that Flux makes for a directory without one.
+// resourcesBelow returns the resources of the kustomization that Flux makes for a directory without one. Flux takes all manifests below the
+// directory, except that a subdirectory with a kustomization is taken as a whole.
 func (s *stage) resourcesBelow(directory string) (resources []string) {
+	// outermost caches, for each subdirectory, the outermost directory at or above it that has a kustomization, or "".
 	outermost := map[string]string{directory: ""}
 	var kustomizationAbove func(name string) string
 	kustomizationAbove = func(name string) string {
@@ -120,7 +127,8 @@ func (s *stage) resourcesBelow(directory string) (resources []string) {
 	return slices.Compact(resources)
 }
 
-// isResource reports whether Flux takes a file for a resource. One that is too large to tell counts, so that it is named.
+// isResource reports whether Flux takes a file for a resource. A file that is too large to parse counts, so that the user gets a message
+// about it.
 func (s *stage) isResource(name string) bool {
 	objects, err := s.newReading().objects(name)
 	return path.Ext(name) != ".json" && (len(objects) > 0 || IsTooLarge(err))
@@ -146,6 +154,7 @@ func (s *stage) readKustomization(directory string) (*types.Kustomization, error
 	return k, nil
 }
 
+// count adds the YAML nodes of a file to the stage's total, and fails past the limit.
 func (s *stage) count(file *yamledit.File) error {
 	s.nodes += yamledit.Count(file.Documents)
 	if s.nodes > maxStagedNodes {
@@ -313,7 +322,7 @@ func (l *level) addManifest(entry string) (string, error) {
 	return l.write(l.path(entry), []byte(text))
 }
 
-// addComponents adds directories that may change any object, so none of them may be missing.
+// addComponents adds the field components. A component may change any object, so a missing one is an error, and not just a gap.
 func (l *level) addComponents(from, to *types.Kustomization) error {
 	for _, entry := range from.Components {
 		directory, isDirectory, _ := l.repository.resolve(l.path(entry))
@@ -372,13 +381,16 @@ func (l *level) addGenerator(kind string, generator *types.GeneratorArgs) error 
 	generator.FileSources = copyAll(generator.FileSources, func(key, file string) string { return key + "=" + file })
 	generator.EnvSources = copyAll(generator.EnvSources, func(_, file string) string { return file })
 	if l.scope.mayLack(kind, generator.Name) {
-		generator.Behavior = "" // There is nothing to merge it with.
+		// The generator may be meant to merge with an object from a gap. Kustomize would fail without that object, so let the generator
+		// create one.
+		generator.Behavior = ""
 	}
 	l.scope.declared[kindAndName{kind, generator.Name}] = true
 	return err
 }
 
-// copyConfiguration is like copyYAML for a file that has no objects.
+// copyConfiguration is like copyYAML for a file that has no objects. It records the file as read, but not as one in which sizes may be
+// edited.
 func (l *level) copyConfiguration(entry string) (string, error) {
 	name, err := l.copyYAML(entry)
 	if resolved, _, err := l.repository.resolve(l.path(entry)); err == nil {
@@ -387,7 +399,7 @@ func (l *level) copyConfiguration(entry string) (string, error) {
 	return name, err
 }
 
-// addConfiguration adds the remaining fields that may change a name or an amount.
+// addConfiguration adds the remaining fields that may change a name, a request or a limit: replacements, configurations and openapi.
 func (l *level) addConfiguration(from, to *types.Kustomization) (err error) {
 	for _, replacement := range from.Replacements {
 		if replacement.Path != "" {
@@ -408,7 +420,7 @@ func (l *level) addConfiguration(from, to *types.Kustomization) (err error) {
 	if entry == "" {
 		return nil
 	}
-	// A schema says how lists are merged. It is mostly JSON, and has more nodes than a manifest may have.
+	// A schema says how lists are merged. It is copied without being parsed, because it has more nodes than a manifest may have.
 	schema, err := l.read(l.path(entry))
 	if err != nil {
 		return fmt.Errorf("the schema of %s cannot be read: %w", l.file, errors.Unwrap(err))

@@ -13,15 +13,16 @@ import (
 
 // This file handles the field helmCharts of a kustomization, and the patches that Flux applies to a chart's output. Kustomize would run the
 // program helm for a chart. Instead, the chart is rendered here, and its objects are added as a plain resource to the stage, which is the
-// copy that Kustomize builds (see stage.go).
+// copy in memory that Kustomize builds. A level is one kustomization that is being copied: from is the original, and to is the copy.
 
-// These fields carry Object.installation and the namespace of a release through Kustomize.
+// These extra fields are added to each object of a chart, so that its release and the release's namespace are still known after the build.
 const (
 	installationKey     = "tidemarkInstallation"
 	releaseNamespaceKey = "tidemarkReleaseNamespace"
 )
 
-// addCharts adds the releases that Kustomize would render with Helm, or the one whose output it is to patch.
+// addCharts adds the releases of the field helmCharts. If the stage exists only to patch the output of one release, l.installed, it adds
+// that release instead.
 func (l *level) addCharts(from, to *types.Kustomization) error {
 	if l.installed != nil {
 		return l.addInstallation(l.installed, to)
@@ -38,7 +39,9 @@ func (l *level) addCharts(from, to *types.Kustomization) error {
 		if directory, _ := l.repository.directory(l.path(path.Join(home, entry.Name))); entry.Repo == "" && l.isChart(directory) {
 			q.Directory = directory
 		}
-		if entry.ValuesMerge == "merge" && entry.ValuesFile == "" { // The chart's own values are that file then.
+		// With valuesMerge: merge, the file of values wins over the inline values. Without a valuesFile, Kustomize takes the chart's own
+		// values.yaml for that file. For a remote chart its content is unknown, so it may hide any inline value.
+		if entry.ValuesMerge == "merge" && entry.ValuesFile == "" {
 			q.MayHideInline = q.Directory == ""
 			if defaults := path.Join(home, entry.Name, "values.yaml"); q.Directory != "" && l.repository.has(l.path(defaults)) {
 				entry.ValuesFile = defaults
@@ -59,6 +62,8 @@ func (l *level) addCharts(from, to *types.Kustomization) error {
 	return nil
 }
 
+// layersOf returns the sets of values of a chart, of which the later ones win. By default the inline values win over valuesFile. With
+// valuesMerge: merge it is the other way round, and with replace any inline values take the place of the file.
 func (l *level) layersOf(entry types.HelmChart) ([]layer, error) {
 	inline, err := yamledit.Parse(asJSON(entry.ValuesInline))
 	if err != nil {
@@ -90,11 +95,12 @@ func (l *level) layersOf(entry types.HelmChart) ([]layer, error) {
 	return layers, nil
 }
 
-// addInstallation adds the objects of a release as a resource. The release itself is no Kubernetes object, so it is recorded as unstaged;
-// see addStandIn.
+// addInstallation adds the rendered objects of a release as a resource. The release itself is no Kubernetes object, so Kustomize is not
+// given it. It is kept in l.unstaged, and joins the output after the build.
 func (l *level) addInstallation(in *installation, to *types.Kustomization) error {
 	l.installations++
 	id := strconv.Itoa(l.installations)
+	// The scope says which objects the kustomization's patches can refer to. It has gaps if a part of the release could not be rendered.
 	l.scope.hasGaps = l.scope.hasGaps || in.hasGaps()
 	l.problems = append(l.problems, in.problems...)
 	for _, release := range in.releases {

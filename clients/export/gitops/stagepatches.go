@@ -14,13 +14,15 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// This file copies the patches and transformers of a kustomization to the stage, which is the safe copy in memory that Kustomize builds
-// (see stage.go).
+// This file copies the patches and transformers of a kustomization to the stage, which is the copy in memory that Kustomize builds. The
+// stage has nothing that Kustomize would download or run, and its files have generated names. A level is one kustomization that is being
+// copied: from is the original, and to is the copy. l.write adds a file and returns its new name, and l.count enforces a limit on size.
 
-// addPatches adds the patches of all three fields, in the order in which Kustomize applies them.
+// addPatches adds patchesStrategicMerge, patches and patchesJson6902, in the order in which Kustomize applies them, and the field replicas.
 func (l *level) addPatches(from, to *types.Kustomization) error {
 	var patches []types.Patch
 	for _, entry := range from.PatchesStrategicMerge {
+		// An entry is either an inline patch or the path of a file.
 		if strings.ContainsAny(string(entry), "\n{") {
 			patches = append(patches, types.Patch{Patch: string(entry)})
 		} else {
@@ -42,6 +44,8 @@ func (l *level) addPatches(from, to *types.Kustomization) error {
 		to.Patches = append(to.Patches, patch)
 	}
 	for _, replicas := range from.Replicas {
+		// Kustomize fails on an entry without a workload. Leave the entry out if its workload may be in a part that cannot be rendered,
+		// such as a remote base.
 		if !l.scope.mayLack("Deployment", replicas.Name) || !l.scope.mayLack("StatefulSet", replicas.Name) {
 			to.Replicas = append(to.Replicas, replicas)
 		}
@@ -81,7 +85,8 @@ func Encode(documents []*yaml.Node) (string, error) {
 	return strings.Join(texts, "---\n"), nil
 }
 
-// addTransformers adds the transformers that are built into Kustomize. Any other could change any object.
+// addTransformers adds the transformers that are built into Kustomize. Any other is a plugin, which is not run. It could change any object,
+// so it is an error.
 func (l *level) addTransformers(from, to *types.Kustomization) error {
 	for _, entry := range from.Transformers {
 		file, err := yamledit.Parse([]byte(entry))
@@ -107,6 +112,7 @@ func (l *level) addTransformers(from, to *types.Kustomization) error {
 	return nil
 }
 
+// addTransformer copies the configuration of one transformer, and returns the name of the copy, or "" for an empty document.
 func (l *level) addTransformer(document *yaml.Node) (string, error) {
 	text, err := Encode([]*yaml.Node{document})
 	if err != nil {
@@ -122,6 +128,7 @@ func (l *level) addTransformer(document *yaml.Node) (string, error) {
 	if err := l.addFilesOf(config); err != nil {
 		return "", err
 	}
+	// Kustomize would download a file that any remaining field names by URL. Annotations are exempt, as their URLs are only text.
 	hasURL := false
 	replaceTexts(config, func(text string) string {
 		hasURL = hasURL || isURL(text)

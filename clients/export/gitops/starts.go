@@ -8,14 +8,16 @@ import (
 )
 
 // This file finds the "starts" of a repository: the kustomizations, files and charts that none of its objects deploys. Somebody applies
-// those by hand, or from another repository. Each candidate is rendered with all that it deploys, which gives its "closure". A candidate
-// that the closure of another one reads is no start.
+// those by hand, or from another repository. Each candidate is rendered with all that it deploys, which gives its "closure". A file is
+// "reached" if a closure has read it. A candidate that is reached from another one is no start.
+//
+// Each object has a Root, which is the directory, file or chart that it was rendered from.
 
 // search has the starts that no other one has reached so far.
 type search struct {
 	*Rendering
 	closures []*closure
-	reached  map[string]bool
+	reached  map[string]bool // the files that any closure has read
 }
 
 // try adds a start, unless it deploys nothing.
@@ -32,22 +34,25 @@ func (s *search) try(ctx context.Context, candidate start) error {
 	return err
 }
 
-// dropReachedBy removes the starts that are a part of a closure.
+// dropReachedBy records the files that a closure has read, and removes the other starts that are among them.
 func (s *search) dropReachedBy(c *closure) {
 	maps.Copy(s.reached, c.reached)
 	if len(c.reached) < 2 {
-		return
+		return // It has read only its own file.
 	}
 	s.closures = slices.DeleteFunc(s.closures, func(other *closure) bool { return other != c && c.reached[other.start.file] })
 }
 
-// tryCharts adds the assumed releases, after all that the repository installs.
+// tryCharts adds "assumed" releases, for the charts and files of values that nothing in the repository installs, and that a script probably
+// does. It first renders Flux's HelmReleases, so that their charts and values count as reached.
 func (s *search) tryCharts(ctx context.Context) error {
 	if err := s.installHelmReleases(ctx, s.closures); err != nil {
 		return err
 	}
+	// programs are the templates that cannot be rendered, such as those of Helmfile. They may install the charts that they name.
 	var programs []Problem
 	for _, c := range slices.Clone(s.closures) {
+		// The closure may have reached more files through its HelmReleases. Skip it if an earlier turn of this loop has dropped it.
 		if len(c.reached) > 1 && slices.Contains(s.closures, c) {
 			s.dropReachedBy(c)
 		}
@@ -58,7 +63,8 @@ func (s *search) tryCharts(ctx context.Context) error {
 	for _, directory := range charts {
 		isInstalled := slices.ContainsFunc(programs, func(p Problem) bool { return p.MayInclude(path.Join(directory, "Chart.yaml")) })
 		if isInstalled && !s.chartIn(directory).makesDeployers {
-			continue // Its values are unknown, and the problem keeps all edits out of it.
+			// A program installs the chart with unknown values. The export edits no file that the program may use, so no release is needed.
+			continue
 		}
 		for _, assumed := range s.assumedStarts(directory, values[directory], s.reached) {
 			if err := s.try(ctx, assumed); err != nil {
@@ -92,6 +98,7 @@ func (r *Rendering) findStarts(ctx context.Context) ([]*closure, error) {
 			deployed[o.Root.Kustomization] = true
 		}
 	}
+	// A base that only overlays include may still be applied by itself. So render it alone too, with its objects marked as included.
 	for _, file := range inner {
 		if deployed[file] || !reached[file] {
 			continue
@@ -107,8 +114,9 @@ func (r *Rendering) findStarts(ctx context.Context) ([]*closure, error) {
 
 // sortKustomizations returns the kustomizations that no other includes (outer), and the rest (inner). Components are in neither list.
 //
-// overlays has the directories that are included, but look like an environment of their own, as production does if a standby is derived
-// from it. Such a directory sets a namespace, includes a base, and is itself the only base of a directory beside it.
+// overlays has the directories that are included, but look like an environment of their own. For example, envs/standby may include
+// envs/prod, which is deployed too. Such a directory sets a namespace, includes a base, and is itself the only base of a directory beside
+// it.
 func (r *Rendering) sortKustomizations() (outer, inner []string, overlays map[string]bool) {
 	included, isOverlay, hasDerived := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	var all []string
@@ -147,10 +155,10 @@ func (r *Rendering) sortKustomizations() (outer, inner []string, overlays map[st
 }
 
 // findDeployedBases finds the included kustomizations that are probably deployed by themselves too, and clears IsIncluded of their objects.
-// That is so if a kustomization names a namespace, and all that include it replace that namespace, as when staging is an overlay of
-// production.
+// For example, production may set the namespace prod, and staging may include it and set the namespace staging. Nothing that includes
+// production then deploys to prod, so production itself must be deployed.
 func (r *Rendering) findDeployedBases() {
-	roots := map[string]map[*Root]bool{} // that have objects in a namespace
+	roots := map[string]map[*Root]bool{} // by namespace, the roots that deploy objects into it
 	for _, o := range r.Objects {
 		if o.IsIncluded {
 			continue
@@ -164,6 +172,7 @@ func (r *Rendering) findDeployedBases() {
 		if !o.IsIncluded || o.Namespace == "" || o.Namespace == "default" { // Tools write "default" where nobody has chosen.
 			continue
 		}
+		// The object stays included only if a root that includes its kustomization deploys to the same namespace.
 		o.IsIncluded = false
 		for root := range roots[o.Namespace] {
 			o.IsIncluded = o.IsIncluded || root.Reads(declaringRoot(o).Kustomization)
@@ -171,7 +180,8 @@ func (r *Rendering) findDeployedBases() {
 	}
 }
 
-// declaringRoot returns the root that has an object, or the HelmRelease for its chart.
+// declaringRoot returns the root of an object. If Flux has rendered the object from a chart, it returns the root of the HelmRelease
+// instead.
 func declaringRoot(o *Object) *Root {
 	if deployer := o.Root.Deployer; deployer != nil && isHelmRelease(deployer) && o.Root.Kustomization == "" {
 		return deployer.Root

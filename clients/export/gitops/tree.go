@@ -11,8 +11,8 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// A tree is YAML as plain values: a map[string]any, a []any, a string, a literal, or nil. Trees are shared between
-// renderings, so they are never changed.
+// A tree is decoded YAML: a map[string]any, a []any, a string, a literal, or nil. The repository is rendered many times with different
+// edits, and those renderings share their trees, so a tree is never changed.
 
 // literal is a number or a boolean, as it is written. The difference from a string matters only to a chart: in a template, the string
 // "false" counts as true.
@@ -45,6 +45,7 @@ func TreeOf(n *yaml.Node) any {
 		return items
 	case n.ShortTag() == "!!null":
 		return nil
+	// The parser follows YAML 1.2, and takes an unquoted yes, no, on or off for a string. Kubernetes and Helm read those as booleans.
 	case n.ShortTag() != "!!str", n.Style == 0 && len(n.Value) <= len("yes") && looksLiteral.MatchString(n.Value):
 		return literal(n.Value)
 	default:
@@ -52,6 +53,7 @@ func TreeOf(n *yaml.Node) any {
 	}
 }
 
+// mapOf converts a mapping. Its own keys win over those from a merge key (<<), and an earlier merged map wins over a later one.
 func mapOf(n *yaml.Node) map[string]any {
 	fields := make(map[string]any, len(n.Content)/2)
 	var merged []any
@@ -176,6 +178,7 @@ func nodeOf(tree any) *yaml.Node {
 			n.Content = append(n.Content, nodeOf(item))
 		}
 	case string:
+		// Quotes keep a string such as "true" or "1" from being read back as a literal.
 		n.Style = yaml.DoubleQuotedStyle
 	case nil:
 		n.Value = "null"

@@ -9,12 +9,15 @@ import (
 )
 
 // This file guesses which files, such as envs/prod/web.yaml, are values that a script gives to a chart of the repository. It goes by their
-// paths and their keys. assumed.go makes a release of each, so that an edit of the chart's defaults is known to reach it.
+// paths and their keys. The chart is then rendered as if it had a release for each such file. That shows which environments an edit of the
+// chart's defaults would reach.
 
-// valuesFile seems to have the values of a chart for an environment.
+// valuesFile is a file that seems to have the values of a chart for an environment. chart is the chart's directory, and name the file's
+// path.
 type valuesFile struct{ chart, name, environment string }
 
-// environmentFile matches the usual paths of an environment's values within a chart, without the extension.
+// environmentFile matches the usual paths of an environment's values within a chart, without the extension: values-prod, prod-values,
+// envs/prod, envs/prod/values and the like. One of its three groups has the environment.
 var environmentFile = regexp.MustCompile(
 	`^(?:values[-._]([^/]+)|([^/]+)[-._]values|(?:values|envs?|environments|clusters|overrides)/(?:values[-._])?([^/]+)(?:/values)?)$`)
 
@@ -27,7 +30,9 @@ func environmentOf(relative string) string {
 	return cmp.Or(match[1:]...)
 }
 
-// findValuesFiles returns the files of values for some charts, by their directories.
+// findValuesFiles returns the files of values for some charts, by their directories. A file within a chart that has one of the usual paths
+// always counts. Any other file must have the chart's keys, and must not be an example, or be in reached, which has the files that known
+// deployments read.
 func (r *Rendering) findValuesFiles(charts []string, reached map[string]bool) map[string][]valuesFile {
 	found, index := map[string][]valuesFile{}, newChartIndex(charts)
 	for _, name := range r.repository.files {
@@ -58,6 +63,7 @@ func (r *Rendering) isSpareFile(chart, name string) bool {
 		return false
 	}
 	isOfHelm := slices.Contains([]string{"Chart.yaml", "values.yaml", "requirements.yaml"}, path.Base(name))
+	// filePrefixes is empty if the chart's templates read no file through .Files.
 	return !isOfHelm && len(r.chartIn(chart).filePrefixes) == 0
 }
 
@@ -98,6 +104,8 @@ func newChartIndex(charts []string) chartIndex {
 // byNameInPath recognizes paths such as envs/prod/CHART.yaml and values/CHART/prod.yaml.
 func (x chartIndex) byNameInPath(name string) valuesFile {
 	const longest = 4 // envs/prod/CHART/values
+	// Look at the last few segments, and then at ever fewer. Take out the one that names a chart, and see whether the rest is one of the
+	// usual paths for an environment.
 	segments := strings.Split(strings.TrimSuffix(name, path.Ext(name)), "/")
 	for segments = segments[max(0, len(segments)-longest):]; len(segments) > 1; segments = segments[1:] {
 		i := slices.IndexFunc(segments, func(segment string) bool { return len(x.named[segment]) == 1 })

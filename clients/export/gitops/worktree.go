@@ -13,10 +13,10 @@ import (
 
 // This file limits which files of the disk the export can read.
 //
-// Templates, generators and errors can put any file that they read into the text of a pull request. A work tree also has files that readers
-// of the pull request must not see, such as secrets, and the CI job's token in .git. So all reads go through workTree.Open, which opens
-// only the paths in Git's index. Ignore rules play no part, because a commit can change them. The one exception is readArchive, for the
-// dependencies of a chart.
+// The export's output becomes the text of a pull request, and a chart's template, a Kustomize generator or an error message can quote any
+// file that it reads. A work tree also has files that readers of the pull request must not see, such as secrets, and the CI job's token in
+// .git. So all reads go through workTree.Open, which opens only the paths in Git's index. .gitignore plays no part, because a hostile
+// commit can change it. The one exception is readArchive, for the dependencies of a chart.
 
 var (
 	errUntracked = errors.New("Git does not track it")
@@ -76,7 +76,8 @@ func (t *workTree) ReadDir(name string) ([]fs.DirEntry, error) {
 	return slices.Clone(l.entries), l.err
 }
 
-// resolve returns a path without links, and whether it is a directory.
+// resolve follows the symbolic links in a path, and returns the result and whether it is a directory. It fails unless the result is inside
+// the repository and may be read.
 func (t *workTree) resolve(name string) (resolved string, isDirectory bool, err error) {
 	if !filepath.IsLocal(name) {
 		return "", false, errOutside
@@ -128,7 +129,7 @@ func (t *workTree) entry(name string) fs.DirEntry {
 	return entries[i]
 }
 
-// list returns the listing of a directory that is in the listing above it.
+// list returns the listing of a directory. The caller must have checked that the directory itself may be read.
 func (t *workTree) list(directory string) *listing {
 	if l := t.listings[directory]; l != nil {
 		return l
@@ -148,7 +149,8 @@ func (t *workTree) list(directory string) *listing {
 	return l
 }
 
-// mayRead reports whether an entry belongs in its listing. Outside of Git, all do but the repositories below.
+// mayRead reports whether the export may read an entry. If the work tree is not in Git, it may read everything except the Git repositories
+// inside it.
 func (t *workTree) mayRead(name string, entry fs.DirEntry) bool {
 	if t.git.path == "" {
 		return !entry.IsDir() || !t.isRepository(name)
@@ -167,7 +169,7 @@ func (t *workTree) untrackedArchives(chart string) (archives []fs.FileInfo) {
 	if info, err := t.root.Lstat(directory); err != nil || !info.IsDir() {
 		return nil
 	}
-	entries, _ := fs.ReadDir(t.root.FS(), directory) // The dependencies are then named as missing.
+	entries, _ := fs.ReadDir(t.root.FS(), directory) // After an error, the dependencies are reported as missing.
 	for _, entry := range entries {
 		if !entry.Type().IsRegular() || path.Ext(entry.Name()) != ".tgz" || t.entry(path.Join(directory, entry.Name())) != nil {
 			continue
@@ -179,7 +181,8 @@ func (t *workTree) untrackedArchives(chart string) (archives []fs.FileInfo) {
 	return archives
 }
 
-// readArchive returns one of the untrackedArchives. Only Helm may get it, and only as a subchart, because any file may have such a name.
+// readArchive returns one of the untrackedArchives. Git does not track the file, and it may be a secret that only has the name of an
+// archive. So the content may only be passed to Helm as a subchart, and must never be visible to a template as a plain file.
 func (t *workTree) readArchive(name string) ([]byte, error) { return readWhole(t.root.Open(name)) }
 
 // readAll returns a file as it is.

@@ -14,8 +14,8 @@ import (
 // placeholder stands for a secret, or for another value that the repository does not have.
 const placeholder = "unknown"
 
-// replacedFunctions returns the functions that take the place of Helm's. Two renderings are compared to see what an edit changes, so
-// nothing may depend on chance or on the time.
+// replacedFunctions returns the template functions that take the place of Helm's. A chart is rendered before and after an edit, and the
+// outputs are compared to see what the edit changes. So nothing may depend on chance, on the time, or on the order of a map.
 func replacedFunctions() template.FuncMap {
 	type certificate struct{ Cert, Key string }
 	functions := template.FuncMap{
@@ -44,7 +44,8 @@ func replacedFunctions() template.FuncMap {
 	return functions
 }
 
-// orPlaceholder lets a chart do without a required value. Passwords and image tags often come from a Secret or a pipeline.
+// orPlaceholder replaces Helm's function required, and returns a placeholder for a missing value instead of failing. Passwords and image
+// tags often come from a Secret or a pipeline, and so are not in the repository.
 func orPlaceholder(_ string, value any) any {
 	if value == nil || value == "" {
 		return placeholder
@@ -52,8 +53,8 @@ func orPlaceholder(_ string, value any) any {
 	return value
 }
 
-// deepCopy copies all that a template can change. Charts often copy their whole scope, and Helm's own function then takes seconds to copy
-// each byte of the chart's files by reflection.
+// deepCopy copies maps and lists, which are all that a template can change. Charts often copy their whole context ($), and Helm's own
+// function then takes seconds to copy each byte of the chart's files by reflection.
 func deepCopy(value any) any {
 	switch value := value.(type) {
 	case common.Values:
@@ -79,7 +80,7 @@ func copyMap(fields map[string]any) map[string]any {
 	return fields
 }
 
-// blankObject stands for a lookup that finds its object.
+// blankObject replaces Helm's function lookup, to render a chart as if the cluster had every object that it looks up.
 func blankObject(_, _, namespace, name string) map[string]any {
 	metadata := map[string]any{"namespace": namespace, "name": name, "labels": map[string]any{}, "annotations": map[string]any{}}
 	return map[string]any{"metadata": metadata, "spec": map[string]any{}, "status": map[string]any{}, "data": map[string]string{}}

@@ -41,7 +41,8 @@ func render(q *Request) (result *Result) {
 	return result
 }
 
-// shorten returns an error of Helm as one line. A long one begins with the file, and ends with the cause.
+// shorten returns an error of Helm as one line. It cuts out the middle of a long one, because the file is at the beginning and the cause at
+// the end.
 func shorten(text string) string {
 	const half = 140
 	if len(text) > 2*half {
@@ -50,6 +51,7 @@ func shorten(text string) string {
 	return strings.Join(strings.Fields(text), " ")
 }
 
+// fill renders a release into r. After an error, r keeps what was found until then, such as the missing subcharts.
 func (r *Result) fill(q *Request) error {
 	var files []*archive.BufferedFile
 	for _, file := range q.Files {
@@ -66,7 +68,8 @@ func (r *Result) fill(q *Request) error {
 	if err := chartutil.ProcessDependencies(loaded, given); err != nil {
 		return err
 	}
-	const skipsSchemas = true // Helm would download what a schema refers to, or read it from any file.
+	// Helm's validation would download what a values.schema.json refers to, or read it from any file. inspect validates the values instead.
+	const skipsSchemas = true
 	release := common.ReleaseOptions{Name: q.Name, Namespace: q.Namespace, Revision: 1, IsInstall: true}
 	capabilities, err := capabilitiesOf(q.KubeVersion, q.APIVersions)
 	if err != nil {
@@ -80,6 +83,8 @@ func (r *Result) fill(q *Request) error {
 	if r.Values, err = json.Marshal(values); err != nil {
 		return err
 	}
+	// The caller adds keys with this prefix to trace where values come from. They are in r.Values, but templates and schemas must not see
+	// them.
 	hideKeys(loaded, values, q.HiddenPrefix)
 	r.inspect(loaded, values, nil)
 	outputs, err := possibleOutputs(loaded, scope, q)
@@ -112,9 +117,12 @@ func capabilitiesOf(version string, apis []string) (*common.Capabilities, error)
 // oldestVersion is the oldest Kubernetes that Tidemark supports.
 const oldestVersion = "1.33.0"
 
-// possibleOutputs returns the output of each template in the situation in which it makes the most objects: an installation, an upgrade
-// in a cluster with all APIs, one in which lookup finds something, or one in an old cluster. Some objects exist only then, such as a Job
-// for migrations, and they may share a value too.
+// possibleOutputs returns the output of each template in the situation in which it makes the most objects. Some objects exist only in one
+// situation, such as a Job for migrations during an upgrade. They may share a value with other workloads, so an edit of that value has to
+// be checked against them too.
+//
+// It first renders an installation. It then changes the situation in steps that add up: an upgrade in a cluster with all APIs, a lookup
+// that finds its object, and an old version of Kubernetes. It renders again after each step that the chart may notice.
 func possibleOutputs(c *chart.Chart, scope common.Values, q *Request) (map[string]string, error) {
 	files := slices.Concat(q.Files, templatesOfSubcharts(c))
 	mentions := func(word string) bool {
@@ -158,7 +166,8 @@ func possibleOutputs(c *chart.Chart, scope common.Values, q *Request) (map[strin
 	return outputs, nil
 }
 
-// templatesOfSubcharts returns those of all levels. A request may have them only within an archive.
+// templatesOfSubcharts returns the templates of a chart's subcharts, at any depth. Request.Files may have them only in compressed archives,
+// which cannot be searched.
 func templatesOfSubcharts(c *chart.Chart) (files []File) {
 	for _, subchart := range c.Dependencies() {
 		for _, template := range subchart.Templates {
@@ -224,7 +233,7 @@ func (r *Result) inspect(c *chart.Chart, values map[string]any, keys []string) {
 func (r *Result) addViolations(err error, keys []string) {
 	violation, ok := errors.AsType[*jsonschema.ValidationError](err)
 	if !ok {
-		return // The values are valid, or the schema is broken whatever they are.
+		return // The values are valid, or the schema itself is broken, which no edit of values can cause.
 	}
 	if len(violation.Causes) == 0 {
 		r.Violations = append(r.Violations, strings.Join(slices.Concat(keys, violation.InstanceLocation), "."))
@@ -255,7 +264,7 @@ func validate(schema []byte, values map[string]any) error {
 	return compiled.Validate(values)
 }
 
-// emptySchemas stands in for the files and URLs that a schema refers to.
+// emptySchemas stands in for the files and URLs that a schema refers to, so that none is read. An empty schema accepts every value.
 type emptySchemas struct{}
 
 func (emptySchemas) Load(string) (any, error) { return map[string]any{}, nil }

@@ -20,10 +20,11 @@ import (
 type Request struct {
 	Name, Namespace string
 	Files           []File   // with those of its subcharts below charts/
-	Layers          []Layer  // the later ones win
+	Layers          []Layer  // the values, of which the later ones win
 	KubeVersion     string   // empty if it is unknown
 	APIVersions     []string // beyond those of Kubernetes
-	// HiddenPrefix begins the keys of values that are in the result, but that neither templates nor schemas see.
+	// HiddenPrefix marks keys that the caller has added to the values, to trace where values come from. Keys with this prefix are in
+	// Result.Values, but neither templates nor schemas see them.
 	HiddenPrefix string
 }
 
@@ -40,7 +41,8 @@ type Layer struct{ YAML, Set, SetString string }
 type Result struct {
 	Manifests []File // sorted
 	Values    []byte // in JSON, with all defaults
-	// Missing has the keys that lead to the values of each subchart that is enabled, but is not among the files.
+	// Missing lists the subcharts that are enabled, but are not among the files. Each is given by its path in the values, such as [backend
+	// redis] for the subchart redis of the subchart backend.
 	Missing [][]string
 	// Violations are the values that a values.schema.json refuses.
 	Violations []string
@@ -63,7 +65,8 @@ type Renderer struct {
 	cachedBytes int
 }
 
-// Render returns the result of a request, which must not be changed. What is wrong with the chart is in the result, and is no error.
+// Render renders a release. The result is cached, so the caller must not change it. A fault of the chart is no error, but is described in
+// Result.Failure.
 func (r *Renderer) Render(ctx context.Context, q *Request) (*Result, error) {
 	hash := sha256.New()
 	if err := gob.NewEncoder(hash).Encode(q); err != nil {
@@ -93,6 +96,7 @@ func (r *Result) size() int {
 	return size
 }
 
+// exchange sends a request to the second process, and waits for the result.
 func (r *Renderer) exchange(ctx context.Context, q *Request) (*Result, error) {
 	if r.process == nil {
 		if err := r.start(); err != nil {
@@ -106,6 +110,7 @@ func (r *Renderer) exchange(ctx context.Context, q *Request) (*Result, error) {
 	if r.requests.Encode(q) == nil && r.results.Decode(result) == nil {
 		return result, nil
 	}
+	// The process has ended: it has reached a limit, its stack has overflowed, or ctx has ended. The next request starts a new one.
 	r.Close()
 	failure := fmt.Sprintf("its templates recurse without end, or take more than %d MiB of memory", maxMemory>>20)
 	if process.ProcessState.ExitCode() == exitOutOfTime {

@@ -15,7 +15,7 @@ import (
 // workerVariable is set in the environment of the process that renders.
 const workerVariable = "TIDEMARK_INTERNAL_CHART_WORKER"
 
-// These limit one release. Its time is that of the CPU, so that a busy machine gives the same result.
+// These limit the rendering of one release. The limit on time counts CPU time, so that a busy machine gives the same result.
 const (
 	maxCPUTime     = 5 * time.Second
 	maxMemory      = 256 << 20
@@ -23,6 +23,7 @@ const (
 	maxOutputBytes = 16 << 20
 )
 
+// These exit codes tell the Renderer which limit was reached.
 const (
 	exitOutOfTime   = 10
 	exitOutOfMemory = 11
@@ -40,6 +41,7 @@ func init() {
 // serve answers requests until the other process closes a pipe.
 func serve() {
 	debug.SetMaxStack(maxStack)
+	// Collect garbage less often than by default, for speed. The soft limit below still bounds the heap.
 	debug.SetGCPercent(400)
 	debug.SetMemoryLimit(maxMemory * 3 / 4) // Garbage alone must not reach the limit.
 	requests, results := gob.NewDecoder(os.Stdin), gob.NewEncoder(os.Stdout)
@@ -54,7 +56,7 @@ func serve() {
 	}
 }
 
-// renderWithinLimits ends the process if a release takes too much.
+// renderWithinLimits renders a release, and ends the process if that takes too much memory or CPU time.
 func renderWithinLimits(q *Request) *Result {
 	deadline := cpuTime() + maxCPUTime
 	done := make(chan *Result)

@@ -7,9 +7,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file compares the amounts (requests and limits) of a block of YAML with those that a service has in the cluster. Equal amounts are
-// evidence that the service is deployed from that block. For example, if the overlay for staging requests 256Mi, the one for production
-// 2Gi, and the pods have 2Gi, then the pods are probably from production.
+// This file compares the amounts (requests and limits) of a block of YAML with those that a service, which is one container of a workload,
+// has in the cluster. Equal amounts are evidence that the service is deployed from that block. For example, if the overlay for staging
+// requests 256Mi, the one for production 2Gi, and the pods have 2Gi, then the pods are probably from production.
+//
+// An Entry is a service with the size that is to be written, and e.Unchanged() is the same with its current size. A match is a candidate: a
+// rendered object, and the path of the block in it, which is nil if the block is unknown.
 
 // narrowByAmounts drops the candidates whose amounts have nothing in common with the service's, provided that another candidate has the
 // service's amounts.
@@ -17,6 +20,8 @@ import (
 // Amounts are weak evidence. Between a merge and its deployment, the right file already differs from the cluster, and another cluster's
 // file may be the one that looks like the service. So a candidate that may just have been changed is kept too.
 func (m *matcher) narrowByAmounts(e Entry, found []match) []match {
+	// A candidate with several blocks that fit equally well (inDoubt) is never ruled out here. If no candidate has the present amounts, try
+	// the service's earlier sizes.
 	fits := func(c match) bool { return len(c.inDoubt) > 0 || m.hasPresentAmounts(e, c.object, c.block) }
 	if len(found) > 1 && !slices.ContainsFunc(found, fits) {
 		fits = func(c match) bool { return m.hadAmounts(e, c.object, c.block) }
@@ -40,13 +45,14 @@ func (m *matcher) mayBeAhead(e Entry, c match) bool {
 	isPresent := func(part kube.Resources) bool {
 		return part != kube.Resources{} && hasAmountsOf(part, resourcesOf(e.Unchanged()))
 	}
-	isNear := func(a, b int64) bool { return 2*max(a, b) <= 3*min(a, b) }
+	isNear := func(a, b int64) bool { return 2*max(a, b) <= 3*min(a, b) } // within a factor of 1.5
 	return slices.ContainsFunc(blocks, func(block path) bool {
 		r, _ := resourcesAt(c.object.Tree, block)
 		cpu, memory := kube.Resources{CPURequest: r.CPURequest, CPULimit: r.CPULimit}, kube.Resources{MemoryRequest: r.MemoryRequest, MemoryLimit: r.MemoryLimit}
 		if isPresent(cpu) || isPresent(memory) {
 			return true
 		}
+		// The block has less than 90% of the recommended memory.
 		if 10*r.MemoryRequest < 9*e.Requests.MemoryBytes {
 			return false // An export leaves headroom. A block with this little memory is more likely that of a smaller environment.
 		}
@@ -69,7 +75,7 @@ func (m *matcher) hasPresentAmounts(e Entry, o *gitops.Object, block path) bool 
 	if written != (kube.Resources{}) && !hasAmountsOf(written, resourcesOf(e)) {
 		return false
 	}
-	written, _ = resourcesAt(o.Tree, block)
+	written, _ = resourcesAt(o.Tree, block) // Restore the memory.
 	return hasAmountsOf(written, resourcesOf(m.withSetting(e, m.evidenceIn(o, block))))
 }
 
@@ -83,6 +89,7 @@ func (m *matcher) hadAmounts(e Entry, o *gitops.Object, block path) bool {
 	return slices.ContainsFunc(m.pastOf(e), func(past kube.Resources) bool { return hasAmountsOf(written, past) })
 }
 
+// pastOf returns the earlier sizes of a service. It asks the server only once for each service.
 func (m *matcher) pastOf(e Entry) []kube.Resources {
 	if _, ok := m.past[e.GetService()]; !ok && m.PastSizes != nil {
 		m.past[e.GetService()] = m.PastSizes(m.ctx, e.GetService())
@@ -90,7 +97,7 @@ func (m *matcher) pastOf(e Entry) []kube.Resources {
 	return m.past[e.GetService()]
 }
 
-// UnknownLimit stands for the limits of a service whose source reports none.
+// UnknownLimit stands for the limits of a service whose metrics do not include them. It matches any limit in a file.
 const UnknownLimit = -1
 
 func resourcesOf(e Entry) kube.Resources {
@@ -107,10 +114,10 @@ func hasAmountsOf(written, of kube.Resources) bool {
 	if written == (kube.Resources{}) {
 		return of.CPURequest == 0 && of.MemoryRequest == 0
 	}
-	fits := func(written, has int64) bool { return written == 0 || has == UnknownLimit || written == has }
+	fits := func(written, actual int64) bool { return written == 0 || actual == UnknownLimit || written == actual }
 	fitsCPU := fits(written.CPURequest, of.CPURequest) && fits(written.CPULimit, of.CPULimit)
 	// An amount such as 1.1Gi is no whole number of bytes. Kubernetes rounds it up, and a metric may not.
-	fitsBytes := func(written, has int64) bool { return fits(written, has) || written == has+1 }
+	fitsBytes := func(written, actual int64) bool { return fits(written, actual) || written == actual+1 }
 	fitsMemory := fitsBytes(written.MemoryRequest, of.MemoryRequest) && fitsBytes(written.MemoryLimit, of.MemoryLimit)
 	return fitsCPU && fitsMemory
 }

@@ -15,9 +15,14 @@ import (
 // This file decides where a size is written if the workload comes from a Helm chart.
 //
 // A chart's defaults, such as its values.yaml, serve every release of the chart, including releases that this repository does not show. So
-// an amount (a request or a limit) that a workload gets from the defaults is overridden in the values of the workload's own release. The
-// trace (see trace.go) shows under which keys: it puts a unique number in place of the default, and that number appears both in the
-// workload and in the merged values of the release.
+// an amount (a request or a limit) that a workload gets from the defaults is overridden in the values of the workload's own release.
+//
+// The "trace" shows under which keys. It puts a unique number, a "token", in place of each amount in a file, and renders the repository
+// again. The token then appears both in the workload and in the merged values of the release. The amount in the file is a "site", and each
+// place where its token arrives is a "destination".
+//
+// A "block" is a map with requests and limits. A "write" is a value that a rendered object should have at a path, an "update" has all
+// writes for one service, and an "edit" is a change of a file. An "obstacle" tells the user why an edit cannot be made, and what to do.
 
 // isRendered reports whether an object is a Helm release whose chart has been rendered.
 func isRendered(o *gitops.Object) bool { return o.Release != nil && o.Release.IsRendered }
@@ -33,7 +38,7 @@ func releaseOf(o *gitops.Object) *gitops.Object {
 // isAssumed reports whether an object is from a chart that nothing in the repository installs.
 func isAssumed(o *gitops.Object) bool { return releaseOf(o) != nil && releaseOf(o).Release.IsAssumed }
 
-// isPart reports whether a release is not one of its own, but only represents the subcharts that are missing from a rendered release.
+// isPart reports whether an object is not a release of its own, but only represents the subcharts that are missing from a rendered release.
 func isPart(o *gitops.Object) bool {
 	return o.Release != nil && o.Release.Directory != "" && o.MadeBy != nil
 }
@@ -46,7 +51,7 @@ func (e Entry) chart() string {
 	return chartVersion.ReplaceAllString(label, "")
 }
 
-// releaseNames returns the releases that the labels of some services name, by their chart.
+// releaseNames returns the names of the Helm releases that run in the cluster, by their chart, according to the labels of all services.
 func releaseNames(fleet []Entry) map[string][]string {
 	names := map[string][]string{}
 	for _, e := range fleet {
@@ -86,6 +91,7 @@ func newChartUsers(rendering *gitops.Rendering, undeployed func() []Entry) chart
 // mayHaveUnknownRelease reports whether the chart of a service seems to have another release, which is not in the rendering. The signs are
 // a script that installs the chart, or a similar workload in the cluster that the repository does not deploy.
 func (f *editFinder) mayHaveUnknownRelease(e Entry, release *gitops.Release) bool {
+	// An assumed release is inferred from a chart that nothing here installs. It stands for the script's release itself.
 	if !release.IsAssumed && f.repository.MayInstallByScript(release.Directory) {
 		return true
 	}
@@ -110,6 +116,7 @@ func hasWord(name, word string) bool {
 // checkDefaults returns an obstacle if an edit of a file may reach other releases of a chart. A chart's own files may be edited only if the
 // chart has a single release, whose values are kept in those files.
 func (f *editFinder) checkDefaults(e Entry, o *gitops.Object, s *source) *obstacle {
+	// A file that is not among any chart's defaults may still be shared.
 	if f.charts.byFile[s.path] == 0 {
 		return f.checkCommonValues(e, o, s)
 	}
@@ -163,6 +170,8 @@ func (f *editFinder) ownsDefaults(e Entry, o *gitops.Object, s *source) bool {
 	return !f.mayHaveUnknownRelease(e, release)
 }
 
+// hasOwnValues reports whether a release has values of its own, apart from the chart's defaults. A document with missingKeys does not
+// count: it is only a place where inline values could be added.
 func (f *editFinder) hasOwnValues(release *gitops.Object) bool {
 	return slices.ContainsFunc(f.layersOf(release), func(d *document) bool {
 		return d.missingKeys == nil && !slices.Contains(release.Release.Defaults, d.source.path)
@@ -173,6 +182,8 @@ func (f *editFinder) hasOwnValues(release *gitops.Object) bool {
 // reverse order, because Helm lets the last one win. Inline values and all others follow. Files for secrets or image tags come last, since
 // nobody looks for a size there, and a pipeline may overwrite them.
 func (f *editFinder) layersOf(release *gitops.Object) []*document {
+	// A document is ruled out if it also arrives in another release. These do not count as another: a release that this one follows from,
+	// its own missing subcharts, a copy that has to change with it (isCopy), and a base that was only rendered alone (IsIncluded).
 	isOther := func(dest destination) bool {
 		isSame := dest.object == release || slices.Contains(release.Releases(), dest.object) || dest.object.MadeBy == release
 		if f.isCopy[dest.object] || f.isCopy[dest.object.MadeBy] {
@@ -181,6 +192,7 @@ func (f *editFinder) layersOf(release *gitops.Object) []*document {
 		return !isSame && dest.object.Release != nil && !dest.object.IsIncluded
 	}
 	layers := slices.DeleteFunc(f.documentsOf(release), func(d *document) bool { return slices.ContainsFunc(d.destinations, isOther) })
+	// A higher rank is better. Inline values are not among the files, and so have the rank -1.
 	rank := func(d *document) int {
 		if isForOtherValues(d.source.path, release) {
 			return -2
@@ -199,7 +211,9 @@ func isForOtherValues(file string, release *gitops.Object) bool {
 	})
 }
 
-// editOfValue returns the edit that makes a write in a layer of some values. See editBelow.
+// editOfValue returns the edit that makes a write in this document of values. values are the merged values of the release. If the document
+// has no inline values yet, the edit adds the keys that lead to them. The result is false if the path needs an item of a list that the
+// document lacks.
 func (d *document) editOfValue(values any, w write) (edit, bool) {
 	for _, key := range slices.Backward(d.missingKeys) {
 		values = map[string]any{key: values}
@@ -208,7 +222,8 @@ func (d *document) editOfValue(values any, w write) (edit, bool) {
 	return editBelow(d.source, d.mapping, nil, values, w)
 }
 
-// editsInValues returns the edits that make some writes in the values of a release, once for each layer that can take them.
+// editsInValues returns the ways to make some writes in the values of a release: one list of edits for each document that can take all of
+// them, the best first. why is the first obstacle that has ruled a document out.
 func (f *editFinder) editsInValues(u *update, o, release *gitops.Object, writes []write) (choices [][]edit, why *obstacle) {
 	for _, d := range f.layersOf(release) {
 		var edits []edit
@@ -251,15 +266,18 @@ func (f *editFinder) overrides(u *update, o *gitops.Object, writes []write) (cho
 // valueFor returns the path in the values of a release that sets an amount of an object and nothing else, or nil.
 func (f *editFinder) valueFor(u *update, o, release *gitops.Object, w write) path {
 	if s := f.siteAt(o, w.path); s != nil {
+		// The value is of no use if it also sets something else that is made from this release, such as another container.
 		if slices.ContainsFunc(f.others(s.destinations, u, o, w.value), func(dest destination) bool { return dest.isOf(release) }) {
 			return nil
 		}
 		return s.pathIn(release)
 	}
 	if w.isNumber {
-		return nil
+		return nil // The write is for the replicas, which are in no block.
 	}
-	for _, sibling := range amountPaths { // A missing amount goes beside the others of its block.
+	// The object lacks this amount, so there is no token to follow. Put it beside another amount of the same block. parent(2) leads from an
+	// amount, such as resources.limits.cpu, to its block.
+	for _, sibling := range amountPaths {
 		s := f.siteAt(o, w.path.parent(2).with(sibling...))
 		if s != nil && s.block != nil && s.pathIn(release) != nil {
 			return s.pathIn(release).parent(2).with(w.path[len(w.path)-2:]...)
@@ -288,9 +306,10 @@ func (s *site) pathIn(release *gitops.Object) (shortest path) {
 }
 
 // trials returns guesses: edits that put the whole size into a block of values, such as worker.resources, that is empty or missing. The
-// trace cannot show whether the chart reads such a block, because the block has no amount to follow. Charts often prefer it to a block that
-// several workloads share. Only the proof, which renders the chart with the edits, shows whether this chart does.
+// trace cannot show whether the chart reads such a block, because the block has no amount to follow. But many charts prefer such a block to
+// one that several workloads share. Whether this chart does is found out later, by rendering it with the edits.
 func (f *editFinder) trials(u *update, o *gitops.Object) (choices [][]edit, why *obstacle) {
+	// Guesses are only for the requests and limits of an object that a chart has made, and not for replicas.
 	if o.MadeBy == nil || o.Release != nil || u.replicas != nil {
 		return nil, nil
 	}
@@ -312,11 +331,15 @@ func (f *editFinder) trials(u *update, o *gitops.Object) (choices [][]edit, why 
 	return choices, why
 }
 
-// blocksToTry returns a few blocks in the values of an object's release, those first whose keys are most like the service's names.
+// blocksToTry returns a few blocks in the values of an object's release, those first whose keys are most like the service's names. It
+// collects each key that ends in "resources", and adds such a key to each map that may be about the service. It then drops the blocks that
+// cannot be the service's, and sorts the rest.
 func (f *editFinder) blocksToTry(u *update, o *gitops.Object) []path {
 	const mostTrials = 4
 	values, names := o.MadeBy.Tree, namingOf(u.entry, o.MadeBy)
 	present, _ := resourcesAt(u.tree, u.block)
+	// isTraced says that the trace has found where some of the container's amounts come from. Further down, names.hits(block, names.own)
+	// counts the words of the service's own names among the keys of a block.
 	isTraced := slices.ContainsFunc(amountPaths, func(amount path) bool { return f.siteAt(o, u.block.with(amount...)) != nil })
 	var blocks []path
 	walk(values, nil, func(at path, value any) bool {
@@ -329,20 +352,25 @@ func (f *editFinder) blocksToTry(u *update, o *gitops.Object) []path {
 				blocks = append(blocks, at.with(key))
 			}
 		}
+		// Do not look inside a block, or inside a part of the chart that is disabled.
 		return !hasAmounts(value) && gitops.Text(value, "enabled") != "false"
 	})
 	blocks = slices.DeleteFunc(blocks, func(block path) bool {
 		if slices.Contains(block.parent(1), "resources") {
 			return true
 		}
+		// A block with amounts must have those of the container. Even then it is tried only if the trace could not judge it: because it is
+		// one of several copies of a default, or because nothing was traced.
 		if written, _ := resourcesAt(values, block); hasAmounts(block.in(values)) {
 			if f.isRepeatedDefault(o.MadeBy, block) {
 				return written != present || names.hits(block, names.own) == 0
 			}
 			return isTraced || written != present // A template that computes with the amounts may have failed on the tokens.
 		}
+		// The block is empty. If the container's amounts come from elsewhere, only a block that names the service may override them.
 		return isTraced && names.hits(block, names.own) == 0
 	})
+	// More words of the service rank higher. With equally many, a block whose keys are also about something else comes last.
 	rank := func(block path) int {
 		if names.hasForeignWord(block) {
 			return 2 * names.hits(block, names.own)

@@ -20,7 +20,8 @@ import (
 )
 
 // This file decides which namespaces the agent watches. For each, it checks the agent's permissions, warns of those that are missing, and
-// starts the informers. A namespace is followed from the time at which a flag, a recommendation or a new pod makes it of interest.
+// starts the informers. The agent follows a namespace from the time at which a flag names it, a recommendation for one of its workloads
+// arrives, or the agent's admission webhook is called for one of its pods.
 
 const (
 	// permissionsInterval is how often missing permissions are checked again.
@@ -39,13 +40,14 @@ const (
 type permission struct{ verb, group, resource string }
 
 func (r permission) String() string {
-	if strings.Contains(r.group, ".") { // of an operator
+	if strings.Contains(r.group, ".") { // Only the API groups of operators have a dot here.
 		return r.verb + " " + r.resource + "." + r.group
 	}
 	return r.verb + " " + r.resource
 }
 
-// patchPods is the permission to record on a pod what has become of its startup boost.
+// patchPods is the permission to annotate a pod. The agent needs it to record whether a startup boost, which is extra CPU while the pod
+// starts, has ended.
 var patchPods = permission{"patch", "", "pods"}
 
 // createPods is the permission to try, by a dry run, whether a pod would be admitted with a size.
@@ -85,7 +87,8 @@ func (k *Controller) permissions() []permission {
 }
 
 // findMissingPermissions returns those of some permissions that the agent lacks in a namespace, or in the whole cluster. It tries until the
-// API server answers or ctx ends, and calls failed after each attempt that does not succeed.
+// API server answers or ctx ends, and calls failed after each attempt that does not succeed. Permissions that are still unchecked when ctx
+// ends count as missing.
 func (k *Controller) findMissingPermissions(ctx context.Context, namespace string, unchecked []permission, failed func()) (missing []permission) {
 	subject := "permissions in " + namespace
 	defer k.options.Monitor.SetProblem(subject, nil)
@@ -115,18 +118,18 @@ func (k *Controller) findMissingPermissions(ctx context.Context, namespace strin
 // namespace is the state of a namespace that the agent follows.
 type namespace struct {
 	name            string
-	followed        time.Time          // since when
-	stop            context.CancelFunc // nil until it runs; guarded by Controller.mu
-	started         chan struct{}      // closed when it has caches, or cannot get any now
-	setStarted      func()
+	followed        time.Time              // since when
+	stop            context.CancelFunc     // nil until it runs; guarded by Controller.mu
+	started         chan struct{}          // closed once the caches are synced, or cannot be started at the moment
+	setStarted      func()                 // closes started; may be called more than once
 	caches          atomic.Pointer[caches] // nil until they are synced
 	lastWebhookCall atomic.Int64           // when the webhook was last called for it, in Unix seconds
 
-	mayPatchPods atomic.Bool
+	mayPatchPods atomic.Bool // the agent has the permission patchPods here
 
 	mu           sync.Mutex
 	unsizedPods  int      // how many pods have lately started without the size that the webhook should have given
-	unsizedNames []string // the last few of those
+	unsizedNames []string // the names of the last few such pods
 }
 
 // follow makes sure that a namespace is watched.
@@ -143,14 +146,14 @@ func (k *Controller) follow(name string) {
 	}
 }
 
-// namespace returns nil for one that is not followed.
+// namespace returns the state of a namespace, or nil if the agent does not follow it.
 func (k *Controller) namespace(name string) *namespace {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.namespaces[name]
 }
 
-// cachesOf returns nil unless a namespace is watched.
+// cachesOf returns the informers' caches for a namespace, or nil if it is not watched or they are not synced yet.
 func (k *Controller) cachesOf(name string) *caches {
 	if n := k.namespace(name); n != nil {
 		return n.caches.Load()
@@ -164,6 +167,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	missing := k.findMissingPermissions(ctx, metav1.NamespaceAll, k.permissions(), func() {
+		// The API server does not answer, so no informer can start. Changes must not wait for the informers meanwhile.
 		for _, n := range k.followedNamespaces() {
 			n.setStarted()
 		}
@@ -172,6 +176,8 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	if len(k.options.Namespaces) != 1 {
 		cluster = k.startCaches(ctx, &running, metav1.NamespaceAll, missing)
 	}
+	// To compute the free capacity of a node, the agent needs the pods of all namespaces (the neighbours). They come from the shared caches
+	// if there are any, and otherwise from a watch of their own.
 	if cluster != nil {
 		k.sharer.neighbours.allPods.Store(cluster.informers[podKind])
 	} else if !podKind.isForbidden(missing) {
@@ -181,6 +187,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 		k.mu.Lock()
 		wanted := append(k.recommendations.ListIndexFuncValues(cache.NamespaceIndex), k.options.Namespaces...)
 		if cluster != nil {
+			// A namespace stays watched while one of its pods has a startup boost, because the agent has to take that CPU back.
 			wanted = append(wanted, cluster.informers[podKind].ListIndexFuncValues(byBoost)...)
 		}
 		for name, n := range k.namespaces {
@@ -190,6 +197,7 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 				running.Go(func() { k.runNamespace(ctx, n, cluster, missing) })
 				continue
 			}
+			// An agent with a namespace selector also watches every namespace that matches it, or has matched it until recently.
 			isWanted := k.selection.needsWatch(name) || slices.Contains(wanted, name)
 			if !isWanted && !n.hasNewPods() {
 				n.stop()
@@ -206,8 +214,9 @@ func (k *Controller) runNamespaces(ctx context.Context) error {
 	}
 }
 
-// runNamespace warns of missing permissions in a namespace, and watches it as soon as they allow that, until ctx ends. c holds the caches
-// of the whole cluster, or is nil.
+// runNamespace warns of missing permissions in a namespace, and watches the namespace as soon as the permissions allow that, until ctx
+// ends. c holds the caches of the whole cluster, or is nil. missing lists the permissions that the agent lacks cluster-wide, which a Role
+// in the namespace may still grant.
 func (k *Controller) runNamespace(ctx context.Context, n *namespace, c *caches, missing []permission) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -261,8 +270,8 @@ func (n *namespace) hasNewPods() bool {
 
 func webhookSubject(namespace string) string { return "the webhook in " + namespace }
 
-// warnOfUnsizedPod warns that a pod has started without the size that the agent has noted on its workload. The warning ends when no further
-// pod has done so for unsizedWarningTime.
+// warnOfUnsizedPod warns that a pod has started without its noted size: the size that the agent has stored in an annotation of the
+// workload, for the webhook to give to new pods. The warning ends when no further pod has done so for unsizedWarningTime.
 func (n *namespace) warnOfUnsizedPod(status *monitor.Monitor, pod string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

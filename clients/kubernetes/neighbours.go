@@ -20,8 +20,8 @@ import (
 // or under a quota. The pods come from the caches of the agent's namespaces, unless the agent has a separate watch on the pods of the whole
 // cluster.
 type neighbours struct {
-	store       cache.ThreadSafeStore // by namespace and name
-	hasOwnWatch atomic.Bool
+	store       cache.ThreadSafeStore          // by namespace and name
+	hasOwnWatch atomic.Bool                    // watchAllPods fills the store, so changes in the namespaces' caches are ignored
 	allPods     atomic.Pointer[watch.Informer] // nil unless the agent may watch the pods of all namespaces
 
 	mu       sync.Mutex                 // also orders the writes to the store
@@ -39,7 +39,8 @@ func (n *neighbours) seesAll() bool {
 	return informer != nil && informer.HasSynced()
 }
 
-// watchAllPods runs a watch on the pods of the whole cluster until ctx ends. It must be called before any caches start.
+// watchAllPods runs a watch on the pods of the whole cluster until ctx ends. It must be called before the caches of any namespace start, or
+// those would write their pods to the store too.
 func (k *Controller) watchAllPods(ctx context.Context, running *sync.WaitGroup) {
 	const subject = "the pods of all namespaces"
 	n := k.sharer.neighbours
@@ -63,6 +64,7 @@ func (n *neighbours) observe(old, pod *corev1.Pod) {
 	}
 	var before, after *room.Neighbour
 	if old != nil {
+		// Of the earlier state, update needs only the pod's identity.
 		before = &room.Neighbour{UID: old.UID, Namespace: old.Namespace, Name: old.Name}
 	}
 	if pod != nil {
@@ -76,8 +78,9 @@ const successorDelay = 5 * time.Second
 
 // update records a change of a neighbour. before is nil for a new pod, and after is nil for a deleted one.
 //
-// A deleted pod that its controller may replace stays in the store for successorDelay. A raise that waits for free capacity would otherwise
-// take the capacity of a neighbour that only restarts, and leave its new pod without a node or a share of the quota.
+// A deleted pod that its controller may replace stays in the store for successorDelay. Suppose that the agent waits for free capacity to
+// scale up another pod. Without the delay, that resize would take the capacity of a neighbour that is only being replaced, and leave the
+// replacement without a node or a share of the quota.
 func (n *neighbours) update(before, after *room.Neighbour) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -100,6 +103,7 @@ func (n *neighbours) update(before, after *room.Neighbour) {
 	time.AfterFunc(successorDelay, func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
+		// A new pod of the same name, as in a StatefulSet, may have taken the entry meanwhile, and has to stay.
 		if latest, _ := n.store.Get(key); latest == gone {
 			n.store.Delete(key)
 			delete(n.departed, key)

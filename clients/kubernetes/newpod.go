@@ -32,14 +32,14 @@ import (
 // newPod is one call of the webhook for a pod. It reads from the informers' caches where it can. When many pods are created at once, their
 // calls share all other reads and computations through a burstCache.
 type newPod struct {
-	*admission
+	*admission // the webhook's server, with the state that all calls share
 
 	pod      *corev1.Pod
 	isDryRun bool
 	workload *pods.Workload
 
-	// The call waits for reads, for the placement and for dry runs until these times, and then goes on without them. The API server gives
-	// up at the deadline.
+	// The call waits for reads until readsDue, for decidePlacement until placementDue, and for dry runs until dryRunDue. It then goes on
+	// without their results. At the deadline, the API server stops waiting for the webhook.
 	readsDue, placementDue, dryRunDue, deadline time.Time
 }
 
@@ -52,6 +52,7 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 	if !p.mayHaveNotes(key) && !p.wantsBoost(key) {
 		return nil // There is nothing to give it.
 	}
+	// The namespace may have a setting that turns sizing off. It is read in the background, while the workload is read.
 	namespaceRead := p.namespaceReads.start(ctx, key.namespace, p.readsDue, func(ctx context.Context) (*corev1.Namespace, error) {
 		return p.actuator.Client.CoreV1().Namespaces().Get(ctx, key.namespace, metav1.GetOptions{})
 	})
@@ -59,6 +60,7 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 	if isJob {
 		key = p.readCronJob(ctx, key)
 	}
+	// The pod belongs to a Job that no CronJob has made, and the agent does not size those.
 	if key.name == "" {
 		return nil
 	}
@@ -71,10 +73,12 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 		return nil
 	}
 	if key.kind == pods.DaemonSet {
+		// A DaemonSet may have another noted size for each node pool.
 		p.workload = p.inPoolOfPod(ctx)
 	}
 	namespace, _ := namespaceRead.wait(ctx) // If this fails, the namespace's setting arrives with the next recommendation.
 	if p.remainingOffTime(p.workload, namespace) > 0 {
+		// The workload's team has just turned sizing off. The pod keeps the template's size, and the agent must not warn of that.
 		p.expectUnsizedPod(key)
 		return nil
 	}
@@ -93,6 +97,8 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 		p.expectUnsizedPod(key)
 	}
 	if p.workload.IsCustom() || len(placed.boosts) > 0 {
+		// A later step of admission may refuse the pod. Operators do not report that, and a boost may be the cause, so the agent checks
+		// that the pod appears.
 		p.awaitPod(p.workload)
 	}
 	if note.HasAny(p.workload) {
@@ -114,6 +120,7 @@ func (p *newPod) readCronJob(ctx context.Context, job workloadKey) workloadKey {
 	if err == nil || apierrors.IsNotFound(err) {
 		return cronJob
 	}
+	// The Job could not be read in time. Guess its CronJob from its name, and accept the guess if the agent knows that CronJob.
 	if known, _ := p.cachesOf(job.namespace).lastKnown(cronJobByName(job)); known != nil {
 		return keyOf(known)
 	}
@@ -142,6 +149,7 @@ func (p *newPod) readWorkload(ctx context.Context, key workloadKey) (*pods.Workl
 		}
 		known, due = edited, p.readsDue
 	}
+	// Calls with the same version share one read. The count of written notes keeps a call from sharing a read that began before a write.
 	version := fmt.Sprintf("%v %d %#v", key, p.noteWrites.Load(), sizesOf(p.pod))
 	w, err := p.workloadReads.start(ctx, version, due, func(ctx context.Context) (*pods.Workload, error) {
 		return p.actuator.getWorkload(ctx, key)
@@ -192,12 +200,12 @@ func sizesOf(pod *corev1.Pod) (sizes []pods.Size) {
 // placement is the part of a new pod's size that depends on where the pod can run. Both maps are by container. With the zero value, the pod
 // gets its noted size and no boost.
 type placement struct {
-	smaller map[string]pods.Size // in place of a noted size that the pod must not have
+	smaller map[string]pods.Size // the size that the container gets instead, if its noted size is too large
 	boosts  map[string]*kube.Boost
 }
 
-// decidePlacement returns the pod's placement. Computing it takes work for each pod in the cluster. So it is decided for all pods that the
-// workload lacks at once, and equal pods share the result.
+// decidePlacement returns the pod's placement. The computation looks at every pod in the cluster, which is too slow to repeat for each pod
+// of a scale-out. So it is made once, for all the pods that the workload lacks, and calls for equal pods share the result.
 func (p *newPod) decidePlacement(ctx context.Context) placement {
 	w, boosted := p.workload, p.containersToBoost(ctx)
 	// A dry run preempts no pod, and the agent's own dry runs have to ask about the full size.
@@ -230,8 +238,9 @@ func (p *newPod) decidePlacement(ctx context.Context) placement {
 	return placed
 }
 
-// limitToRelease lowers the memory of a pod of an earlier release, if only a later release has needed the noted memory. It takes and
-// returns the sizes that replace the noted ones, by container.
+// limitToRelease lowers the memory of a pod of an earlier release (a revision of the pod template), if only a later release has needed the
+// noted memory. Such pods are created during a rollout or a rollback. The argument and the result are the sizes that replace the noted
+// ones, by container.
 func (p *newPod) limitToRelease(smaller map[string]pods.Size) map[string]pods.Size {
 	sizes, recommendations := map[string]pods.Size{}, p.recommendationsOf(p.workload)
 	maps.Copy(sizes, smaller) // Equal pods share that map.
@@ -247,8 +256,8 @@ func (p *newPod) limitToRelease(smaller map[string]pods.Size) map[string]pods.Si
 // limitToAdmitted cuts the raises and boosts of a placement to what a dry run of the pod is admitted with. A pod that is not raised needs
 // no dry run.
 //
-// A team can write the note, and this webhook may run last. Without the check, a team could use the note to exceed a maximum that another
-// mutating webhook enforces.
+// The team that owns the workload can edit its annotations, and so the note, and this webhook may run last. Without the check, a team could
+// use the note to exceed a maximum that another mutating webhook enforces.
 func (p *newPod) limitToAdmitted(ctx context.Context, placed placement) placement {
 	var questions []dryrun.Question
 	w, pod := p.workload, p.pod.DeepCopy()
@@ -289,6 +298,7 @@ func (p *newPod) limitToAdmitted(ctx context.Context, placed placement) placemen
 	placed.boosts = maps.Clone(placed.boosts) // Equal pods share that map.
 	for container, size := range cuts {
 		if placed.boosts[container] != nil {
+			// A container whose size was cut gets no boost at all, not even the part that was admitted.
 			size[pods.CPU] = size[pods.CPU].AtMost(lasting[container][pods.CPU])
 			delete(placed.boosts, container)
 		}
@@ -335,8 +345,9 @@ func claimsOf(pod *corev1.Pod) (claims []string) {
 	return claims
 }
 
-// containersToBoost returns the containers that should have a boost. There are none unless the agent watches the workload, because it could
-// not end the boost otherwise.
+// containersToBoost returns the containers that should start with extra CPU: because their recommendation has a startup boost, or because
+// the agent has just evicted a pod so that its replacement gets more CPU. There are none unless the agent watches the workload, because it
+// could not end the boost otherwise.
 func (p *newPod) containersToBoost(ctx context.Context) (names []string) {
 	w := p.workload
 	recommendations := p.recommendationsOf(w)
@@ -355,7 +366,8 @@ func (p *newPod) containersToBoost(ctx context.Context) (names []string) {
 	return names
 }
 
-// readConstraints returns the nodes, the pod's volumes, and what limits its size. If the nodes are late, they are those of the last list.
+// readConstraints returns the nodes, the pod's volumes, and the quotas, LimitRanges and VerticalPodAutoscaler that limit its size. If the
+// nodes cannot be listed in time, it returns those of the last list.
 func (p *newPod) readConstraints(ctx context.Context) planner.Constraints {
 	w := p.workload
 	nodes := p.nodeReads.start(ctx, "nodes", p.readsDue, func(ctx context.Context) ([]corev1.Node, error) {
@@ -386,7 +398,8 @@ func (p *newPod) readConstraints(ctx context.Context) planner.Constraints {
 	return found
 }
 
-// readSnapshots completes some constraints from the caches. It returns a function that builds the planner's snapshot for one container.
+// readSnapshots adds the other pods in the cluster to the constraints, from the caches. It returns a function that builds the snapshot for
+// one container, which is the input from which the package planner computes how much that container can get.
 func (p *newPod) readSnapshots(ctx context.Context, pod *corev1.Pod, constraints planner.Constraints) func(container string) *planner.Snapshot {
 	ctx, cancel := context.WithDeadline(ctx, p.readsDue)
 	defer cancel()
@@ -424,6 +437,7 @@ func nodeOfDaemonPod(pod *corev1.Pod) string {
 	if pod.Spec.NodeName != "" || affinity == nil || affinity.NodeAffinity == nil {
 		return pod.Spec.NodeName
 	}
+	// The DaemonSet controller ties a pod to its node by a required affinity for the field metadata.name.
 	for _, term := range cmp.Or(affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution, &corev1.NodeSelector{}).NodeSelectorTerms {
 		if len(term.MatchFields) == 1 && len(term.MatchFields[0].Values) == 1 {
 			return term.MatchFields[0].Values[0]

@@ -19,8 +19,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file reads the nodes, the other pods on them and the volumes of a workload's pods. The planner needs them to tell whether a raise
-// fits on a node, and to which nodes a pod could move. Nodes are not watched, but listed when needed and cached for a while.
+// This file reads the nodes, the other pods on them and the volumes of a workload's pods. The package planner, which decides the agent's
+// next action, needs them to tell whether a scale-up fits on a node, and to which nodes a pod could move. Nodes are not watched, but listed
+// when needed and cached for a while. A step is one decision of the planner, and collects what is read in its Constraints. The neighbours
+// are the pods of any workload that use capacity on a node.
 
 // nodeListLifetime is how long a list of the nodes is reused. Listing thousands of nodes takes a while.
 const nodeListLifetime = time.Minute
@@ -38,7 +40,7 @@ type nodeCache struct{ last atomic.Pointer[nodeList] }
 // nodeList is the nodes at a time, with only what the planner reads.
 type nodeList struct {
 	items []corev1.Node  // nil until a list has succeeded
-	index map[string]int // of each in the items, by name
+	index map[string]int // the position of each node in items, by name
 	// hasCgroupFix holds the nodes whose kubelet also updates the cgroup of a pod that is down. See pods.HasCgroupFix.
 	hasCgroupFix map[string]bool
 	time         time.Time
@@ -58,8 +60,8 @@ func (c *nodeCache) lifetimeForNewPod() time.Duration {
 	return max(admissionNodeLifetime, time.Duration(len(c.latest().items))*admissionLifetimePerNode)
 }
 
-// get returns the nodes from a list that is no older than lifetime. If the list lacks one of the named nodes, it may be only a few seconds
-// old. With an error, get returns the nodes of the last list.
+// get returns the nodes from a list that is no older than lifetime. If the cached list lacks one of the named nodes, that node has probably
+// just joined, so the list is reused only if it is a few seconds old. With an error, get returns the nodes of the last list.
 func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifetime time.Duration, names []string) ([]corev1.Node, error) {
 	last := c.latest()
 	isUnknown := func(name string) bool { return name != "" && last.find(name) == nil }
@@ -92,7 +94,8 @@ func (c *nodeCache) get(ctx context.Context, client kubernetes.Interface, lifeti
 	return fresh.items, nil
 }
 
-// staleCgroups returns the cgroups of those pods whose memory limit may not be in force.
+// staleCgroups returns the pods whose cgroup may still have the memory limit from before a resize. Some kubelets do not update the cgroup
+// of a pod that is down. Pods on nodes whose kubelet has the fix are left out.
 func (k *Controller) staleCgroups(all []corev1.Pod) map[types.UID]pods.Cgroup {
 	stale := k.cgroups.Stale(all, time.Now())
 	if nodes := k.nodes.last.Load(); nodes != nil {
@@ -123,18 +126,21 @@ func (s *step) readNodes(ctx context.Context) (err error) {
 			s.Constraints.Neighbours = append(s.Constraints.Neighbours, k.sharer.neighbours.on(node)...)
 		}
 	}
-	s.readKeptRoom()
+	s.readKeptRoom() // the capacity that is reserved for the replacements of pods that the agent has evicted
 	return err
 }
 
-// readPodsInTransit adds what is known about pods that have just been deleted or are about to be scheduled. Their capacity is not free.
+// readPodsInTransit adds what is known about pods that have just been deleted or are about to be scheduled. Their capacity is not free,
+// because the replacement or the unscheduled pod will need it.
 func (s *step) readPodsInTransit(ctx context.Context) {
 	neighbours := s.controller.sharer.neighbours
 	s.Constraints.SeesAllPods, s.Constraints.Departed = neighbours.seesAll(), neighbours.departedFrom(s.Workload.Namespace)
 	s.readWorkloadsInTransit(ctx)
 }
 
-// nodeLifetime returns how old the list of nodes may be for this step. It has to be fresher if the step may move a pod to another node.
+// nodeLifetime returns how old the list of nodes may be for this step. The list has to be fresher if the step may evict a pod so that it
+// gets another node. That is possible after an OOM kill, and during a change if the policy allows moving a pod that is short of CPU or
+// memory.
 func (s *step) nodeLifetime() time.Duration {
 	mayMove := s.HasKilledPod() || (s.Recommendation.GetMovesWhenShort() && model.HasChange(s.Recommendation))
 	if mayMove {
@@ -150,7 +156,8 @@ func (s *step) readAllPods() {
 	s.readKeptRoom()
 }
 
-// readVolumes adds the volumes of some claims to the constraints. One that cannot be read has an error.
+// readVolumes adds the volumes of some PersistentVolumeClaims to the constraints. A volume that cannot be read is added with its error. The
+// timeout is short, because an urgent scale-up may be waiting.
 func (s *step) readVolumes(ctx context.Context, claims []string) {
 	ctx, cancel := context.WithTimeout(ctx, rescueConstraintsTimeout)
 	defer cancel()

@@ -19,9 +19,10 @@ import (
 // This file stores notes. A note holds what the agent must remember about one container of a workload, above all the size that new pods
 // should get.
 //
-// A note is normally an annotation of its workload. If the workload is of a custom kind, or its operator tolerates no change to it (see
-// pods.Workload.StrictOperator), the annotation is on the custom resource instead. If that resource must not be annotated either, or is
-// unknown, the note is kept in memory.
+// A note is normally an annotation of its workload, and is written by a step, which is one decision of the agent for one container. Some
+// operators delete a StatefulSet or replace its pods when they find any change to it. Under such a strict operator, and for a workload of a
+// custom kind, the annotation is on the operator's custom resource instead. If that resource must not be annotated either, or is unknown,
+// the note is kept in memory.
 
 // noteLifetime is how long the notes of a StatefulSet stay in memory after their last change. They are kept by the StatefulSet's name, so
 // they survive when an operator recreates it.
@@ -43,7 +44,7 @@ func (m *annotationMemory) set(key, annotation string, value *string, lifetime t
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	maps.DeleteFunc(m.memos, func(_ string, old memo) bool { return time.Now().After(old.expires) })
-	annotations := merged(m.memos[key].annotations) // Snapshots share the map.
+	annotations := merged(m.memos[key].annotations) // This makes a copy, because callers of get may still read the old map.
 	delete(annotations, annotation)
 	if value != nil {
 		annotations[annotation] = *value
@@ -85,6 +86,7 @@ func (a *Actuator) addNotes(w *pods.Workload) {
 
 // setNote stores the note of the step's container. A nil note removes it.
 func (s *step) setNote(ctx context.Context, note *kube.Note) error {
+	// The webhook must not size a new pod from a workload that it has read before this write.
 	defer s.controller.admission.forgetWorkload(keyOf(s.Workload))
 	var value *string
 	if note != nil {
@@ -140,17 +142,19 @@ func (s *step) countRemovals(annotation string, value *string) {
 	k, key := s.controller, noteKey{s.Workload.UID, idOf(&s.Service)}
 	counted, wasWritten := k.noteRemovals.Get(key)
 	removals, _ := counted.(int)
+	// The step read the workload before its own writes. So only on the step's first write does a missing annotation show a removal.
 	if _, isThere := s.Workload.Annotations[annotation]; wasWritten && !isThere && !s.hasSetNote {
 		removals++
 	}
 	s.hasSetNote = true
-	remembered := removalTime
+	countLifetime := removalTime
 	if removals > toleratedRemovals {
+		// The shift is capped so that it cannot overflow.
 		pause := min(removalTime<<min(removals-toleratedRemovals-1, 8), longestNotePause)
 		s.actuator.notes.set(keyOf(s.Workload).path(), annotation, value, pause)
-		remembered = pause + removalCountLifetime
+		countLifetime = pause + removalCountLifetime
 	}
-	k.noteRemovals.Set(key, removals, remembered)
+	k.noteRemovals.Set(key, removals, countLifetime)
 	if value == nil {
 		k.noteRemovals.Delete(key)
 	}
@@ -187,6 +191,7 @@ func annotationPatch(uid types.UID, changes map[string]*string) object {
 
 func (s *step) annotateWorkload(ctx context.Context, annotation string, value *string) error {
 	changes := map[string]*string{}
+	// If the node pools of a DaemonSet have changed, the same patch replaces the notes of the earlier pools.
 	maps.Copy(changes, s.Workload.Pool.NoteChanges)
 	changes[annotation] = value
 	return s.patchWorkload(ctx, types.MergePatchType, annotationPatch(s.Workload.UID, changes), s.options(noteManager))

@@ -24,7 +24,7 @@ import (
 )
 
 // Operators reads and patches the custom resources of the operators that are enabled. An operator would undo a change to the workloads that
-// it manages, so an Actuator changes their size in the custom resource. An operator.Kind describes where that size is.
+// it manages, so the agent changes their size in the custom resource. An operator.Kind describes where that size is.
 type Operators struct {
 	client dynamic.Interface
 	kinds  []*operator.Kind
@@ -90,10 +90,11 @@ func (o *Operators) addResource(ctx context.Context, w *pods.Workload, object ru
 	if err == nil {
 		return o.setResource(w, object, resource)
 	}
-	w.Operated = &pods.Operated{Err: err} // An urgent raise in place works without the resource.
+	w.Operated = &pods.Operated{Err: err} // This is no failure, as an urgent resize in place works without the resource.
 	return nil
 }
 
+// setResource links a workload to the custom resource that owns it. object is the workload as the API server has returned it.
 func (o *Operators) setResource(w *pods.Workload, object runtime.Object, resource *operator.Resource) error {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(object)
 	if err == nil {
@@ -102,6 +103,8 @@ func (o *Operators) setResource(w *pods.Workload, object runtime.Object, resourc
 	return err
 }
 
+// readOwner reads the custom resource that an owner reference names. A resource with that name but another UID was created later, and is
+// not the owner.
 func (o *Operators) readOwner(ctx context.Context, kind *operator.Kind, namespace string, owner *metav1.OwnerReference) (*operator.Resource, error) {
 	object, err := o.get(ctx, kind.Type, namespace, owner.Name)
 	if apierrors.IsNotFound(err) || err == nil && owner.UID != "" && object.GetUID() != owner.UID {
@@ -115,6 +118,8 @@ func (o *Operators) readOwner(ctx context.Context, kind *operator.Kind, namespac
 
 var deploymentType = operator.Type{Group: "apps", Versions: []string{"v1"}, Kind: pods.Deployment, Plural: "deployments"}
 
+// newResource wraps a custom resource. Some resources have no pod template of their own, and refer to a Deployment for it. That Deployment
+// is then read too.
 func (o *Operators) newResource(ctx context.Context, kind *operator.Kind, object *unstructured.Unstructured) (*operator.Resource, error) {
 	resource := &operator.Resource{Unstructured: object, Kind: kind}
 	templateKind, name := resource.TemplateRef()
@@ -164,6 +169,7 @@ func (o *Operators) newWorkload(ctx context.Context, kind *operator.Kind, object
 
 // resourceOf returns the resource that a custom workload is or belongs to.
 func (o *Operators) resourceOf(ctx context.Context, kind *operator.Kind, object *unstructured.Unstructured) (*operator.Resource, error) {
+	// Without a separate kind of workload, the custom resource owns its pods directly, and is the workload itself.
 	if kind.Workload == nil {
 		return o.newResource(ctx, kind, object)
 	}
@@ -190,7 +196,7 @@ func (o *Operators) get(ctx context.Context, t operator.Type, namespace, name st
 	return object, err
 }
 
-// patch changes a resource, or the Deployment that has its template.
+// patch changes object, which is either the custom resource r itself or the Deployment from which r takes its pod template.
 func (o *Operators) patch(
 	ctx context.Context, r *operator.Resource, object *unstructured.Unstructured, kind types.PatchType, patch any, options metav1.PatchOptions,
 ) error {
@@ -220,6 +226,7 @@ func (k *Controller) awaitInstalled(ctx context.Context, kind *operator.Kind) {
 			if slices.ContainsFunc(list.APIResources, func(r metav1.APIResource) bool { return r.Name == kind.Plural && r.Kind == kind.Kind }) {
 				return
 			}
+			// After any other error, it is unknown whether the kind is installed.
 			isAbsent = isAbsent && (err == nil || apierrors.IsNotFound(err))
 		}
 		if isAbsent {

@@ -15,7 +15,8 @@ import (
 // This file keeps work that is already under way from beginning a change after a person has paused the agent.
 //
 // The agent begins no step (a decision and its writes) during a pause. But a step that has begun may wait seconds for its workload's lock
-// or for the API server. If it went on, it could evict a pod, and the paused webhook would leave the new pod at the size of the template.
+// or for the API server. If it went on, it could evict a pod, and the new pod would start with the size of the template, because the
+// agent's admission webhook changes no pod during a pause.
 
 var errPaused = errors.New("the agent is paused")
 
@@ -27,8 +28,9 @@ func (k *Controller) checkNotPaused() error {
 	return nil
 }
 
-// checkMayContinue fails if the agent is paused, unless the writes that an action has made so far have changed something. Such an action is
-// allowed to finish, because its last write may be the annotation that says how to undo the change.
+// checkMayContinue is called between the writes of a step, with those that have been made so far. It fails if the agent is paused and those
+// writes have changed nothing yet. A step that has changed something is allowed to finish, because its last write may be the annotation
+// that says how to undo the change.
 func (s *step) checkMayContinue(made []planner.Write) error {
 	if slices.ContainsFunc(made, changesCluster) {
 		return nil
@@ -36,6 +38,7 @@ func (s *step) checkMayContinue(made []planner.Write) error {
 	return s.controller.checkNotPaused()
 }
 
+// changesCluster reports whether a write changes an object. The probes are only dry runs.
 func changesCluster(write planner.Write) bool {
 	switch write.(type) {
 	case planner.ProbeEviction, planner.ProbeField:
@@ -45,8 +48,8 @@ func changesCluster(write planner.Write) bool {
 	}
 }
 
-// pausableGroups is the client for groups, the copies of a workload that the agent creates. It refuses all writes while the agent is
-// paused.
+// pausableGroups is the client for groups, which are copies of a workload with another size that the agent creates if a recommendation asks
+// for them. It refuses all writes while the agent is paused.
 type pausableGroups struct {
 	dynamic.ResourceInterface
 

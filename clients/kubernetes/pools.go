@@ -18,15 +18,16 @@ import (
 )
 
 // A DaemonSet may need more on large nodes than on small ones, so Tidemark's server can split it by node pool and recommend a size for each
-// pool. The planner sees each pool as a workload of its own, with its own pods and notes (the agent's annotations, which hold the sizes for
-// new pods). This file makes those workloads.
+// pool. The package planner, which decides the agent's next action, sees each pool as a workload of its own, with its own pods and notes
+// (the agent's annotations, which hold the sizes for new pods). This file makes those workloads.
 
 // splitOf returns how the server has split a DaemonSet into pools. It reads that from the recommendations and not from an annotation, which
-// a team could write.
+// the team that owns the DaemonSet could forge.
 func (k *Controller) splitOf(w *pods.Workload) kube.Split {
 	items, _ := k.recommendations.ByIndex(byWorkload, keyOf(w).path()) // It fails only for an unknown index.
 
-	// Use the recommendation that is first by name. That is the main container's, unless only a sidecar's has arrived so far.
+	// Each container has a recommendation of its own. Use the one that is first by name, among those for this cluster that describe a
+	// split. That is the main container's, unless only a sidecar's has arrived so far.
 	var first *tidemarkv1.Recommendation
 	for _, item := range items {
 		r := item.(*tidemarkv1.Recommendation)
@@ -46,19 +47,19 @@ func (k *Controller) splitByPool(ctx context.Context, w *pods.Workload, all []co
 	if len(split.Pools) == 0 {
 		return []planner.Service{{Workload: note.InPool(w, split, "", time.Now()), Pods: all}}, nil
 	}
-	names := make([]string, len(all))
+	nodeNames := make([]string, len(all))
 	for i := range all {
-		names[i] = nodeOfDaemonPod(&all[i])
+		nodeNames[i] = nodeOfDaemonPod(&all[i])
 	}
 	reading, cancel := context.WithTimeout(ctx, rescueConstraintsTimeout)
 	defer cancel()
 	// After an error, an older list of the nodes is good enough.
-	if nodes, err := k.nodes.get(reading, k.actuator.Client, nodeListLifetime, names); err != nil && nodes == nil {
+	if nodes, err := k.nodes.get(reading, k.actuator.Client, nodeListLifetime, nodeNames); err != nil && nodes == nil {
 		return nil, fmt.Errorf("find the node pools: %w", err)
 	}
 	nodes, inPool, hasPod := k.nodes.latest(), map[string][]corev1.Pod{}, map[string]bool{}
-	counts := map[string]int32{} // of the nodes that have a pod
-	for i, name := range names {
+	counts := map[string]int32{} // how many nodes of each pool have a pod
+	for i, name := range nodeNames {
 		if node := nodes.find(name); node != nil && w.Owns(&all[i]) {
 			pool := split.PoolOf(node.Labels)
 			inPool[pool] = append(inPool[pool], all[i])
@@ -74,9 +75,11 @@ func (k *Controller) splitByPool(ctx context.Context, w *pods.Workload, all []co
 		for _, r := range k.recommendationsOf(part) {
 			reported = max(reported, r.GetCurrent().GetReplicas())
 		}
-		// The status of a DaemonSet does not say in which pool a pod is missing or outdated, so it may be in any.
+		// The status of a DaemonSet says how many pods are missing or outdated, but not in which pool. So each pool is assumed to lack the
+		// missing pods, up to the number of replicas that the server has reported for it, and to have all the outdated pods.
 		part.Replicas = max(counts[pool], min(reported, counts[pool]+missing))
 		part.Updated = max(0, part.Replicas-(w.Replicas-w.Updated))
+		// The DaemonSet belongs to an operator.
 		if w.Operated != nil { // A field of the custom resource would size all pools at once, so none is used.
 			part.Operated = new(*w.Operated)
 			part.Operated.SizeFields = nil
@@ -86,7 +89,8 @@ func (k *Controller) splitByPool(ctx context.Context, w *pods.Workload, all []co
 	return parts, nil
 }
 
-// readPool reads the pods of a workload from the API server, and returns the part that is in a pool.
+// readPool reads the pods of a workload from the API server. It returns the workload that stands for the named pool, and the pods in that
+// pool.
 func (k *Controller) readPool(ctx context.Context, w *pods.Workload, pool string) (*pods.Workload, []corev1.Pod, error) {
 	all, err := k.actuator.listPods(ctx, w)
 	if err != nil {

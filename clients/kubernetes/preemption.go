@@ -15,8 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// In newer versions of Kubernetes, the scheduler may preempt pods of lower priority when a resize does not fit on its node. A raise by the
-// agent must not cost another workload a pod, so this file tells the planner whether the cluster has such a version.
+// In newer versions of Kubernetes, the scheduler may preempt pods of lower priority when a resize does not fit on its node. A scale-up by
+// the agent must not cost another workload a pod, so this file tells the package planner, which decides on resizes, whether the cluster has
+// such a version.
 
 // versionLifetime is how long the version of the API server is kept.
 const versionLifetime = time.Minute
@@ -33,7 +34,7 @@ type serverVersion struct {
 	time time.Time
 }
 
-// get returns nil if the version is unknown.
+// get returns the version of the API server, or nil if it is unknown.
 func (c *versionCache) get(ctx context.Context, client kubernetes.Interface) *utilversion.Version {
 	if last := c.last.Load(); last != nil && time.Since(last.time) < versionLifetime {
 		return last.Version
@@ -48,8 +49,8 @@ func (c *versionCache) get(ctx context.Context, client kubernetes.Interface) *ut
 	return parsed
 }
 
-// readPreemption finds out whether a raise of the workload's pods could preempt others. A cluster whose version is unknown counts as one
-// that does that.
+// readPreemption finds out whether a scale-up of the workload's pods could preempt other pods. If the version of the cluster is unknown, it
+// assumes so, to be safe. It returns an error only to have the signature of the other reads of constraints.
 func (s *step) readPreemption(ctx context.Context) error {
 	if !slices.ContainsFunc(s.Pods, func(pod corev1.Pod) bool { return room.MayPreempt(&pod) }) {
 		return nil

@@ -19,9 +19,10 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// The agent gives a pod a size only if admission policies would admit a new pod with that size. The planner asks such questions, and this
-// file answers them with the package dryrun, which it connects to the API server. The file also keeps a record of each pod's earlier sizes,
-// which limits a resize when a dry run gives no answer.
+// The agent gives a pod a size only if admission policies would admit a new pod with that size. Most policies do not see a resize in place,
+// so the agent would otherwise bypass them. The package planner, which decides the agent's next action, asks whether a size would be
+// admitted, and this file answers them with the package dryrun, which it connects to the API server. The file also keeps a record of each
+// pod's earlier sizes, which limits a resize when a dry run gives no answer.
 
 const (
 	// revisionLifetime is how long the template of a revision is kept.
@@ -84,11 +85,13 @@ func (c *probedCluster) readControllerRevision(ctx context.Context, namespace, n
 	if err != nil {
 		return nil, err
 	}
+	// A ControllerRevision stores its template as a patch of the workload.
 	var patch appsv1.DaemonSet // The patch of a StatefulSet has its template at the same place.
 	return &patch.Spec.Template, json.Unmarshal(revision.Data.Raw, &patch)
 }
 
-// answerQuestions adds the answers to some questions to the snapshot, which must be from the API server.
+// answerQuestions makes the dry runs for some questions, and adds the answers to the step's snapshot, which is the planner's input. The
+// snapshot must have been read from the API server, because the objects in the agent's caches lack fields that a dry run needs.
 func (s *step) answerQuestions(ctx context.Context, questions []dryrun.Question) {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
 	for _, q := range questions {
@@ -100,9 +103,11 @@ func (s *step) answerQuestions(ctx context.Context, questions []dryrun.Question)
 // earlier template than the workload's.
 func (s *step) readDeclaredSizes(ctx context.Context) error {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
+	// The sizes are needed only if the agent might put a pod back to its template's size. That takes a note (the agent's annotation on the
+	// workload, with the size for new pods), a pod that has been resized, or a pod without a node.
 	mayGetTemplate := func(pod *pods.Replica) bool { return pod.WasResized() || pod.Spec.NodeName == "" }
 	if len(note.Containers(s.Workload)) == 0 && !slices.ContainsFunc(set.Replicas, mayGetTemplate) {
-		return nil // Nothing would give a pod the size of a template.
+		return nil
 	}
 	if !set.HasOutdatedPods() {
 		return nil
@@ -126,7 +131,7 @@ type sizeRecordKey struct {
 	container string
 }
 
-// sizeRecordsOf returns what the agent remembers of a container in some pods.
+// sizeRecordsOf returns the records of the sizes that a container has had in each of the pods, as far as they are in memory.
 func (k *Controller) sizeRecordsOf(all []corev1.Pod, container string) map[types.UID]pods.SizeRecord {
 	records := map[types.UID]pods.SizeRecord{}
 	for i := range all {
@@ -155,7 +160,9 @@ func (s *step) recordSizes(ctx context.Context, write planner.ResizePod) {
 	s.controller.sizeRecords.Set(sizeRecordKey{pod.UID, s.Container}, record, sizeRecordLifetime)
 	condition := pod.ConditionFor(record)
 	declared, newSize := note.Read(s.Workload, s.Container, time.Now()).Template(), pods.SizeOf(write.Resources)
+	// The end of a startup boost (extra CPU while a pod starts) does not count as going below the template.
 	fallsBelowTemplate := pod.Boost == nil && newSize.IsBelow(pod.Size.AtMost(declared))
+	// The condition is nil if the pod's status has this record already.
 	if condition == nil || (!fallsBelowTemplate && !s.HasNoAnswer(pod.Pod, s.Container)) {
 		return
 	}

@@ -25,9 +25,10 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file reads the snapshot that the planner decides from: a workload, its pods, and the constraints on its size, such as quotas and
-// nodes. The reads belong to a step, which is one decision for a service and its execution. A rescue is an urgent scale-up, such as after
-// an OOM kill. It goes on even if some constraints cannot be read. Begin with readCluster.
+// This file reads the snapshot from which the package planner decides the agent's next action: a workload, its pods, and the constraints on
+// its size, such as quotas and nodes. The reads belong to a step, which is one decision for a service (one container of a workload) and its
+// execution. A rescue is an urgent scale-up, such as after an OOM kill. It goes on even if some constraints cannot be read. Begin with
+// readCluster.
 
 // builtInKind says how to reach the objects of a kind.
 type builtInKind struct {
@@ -104,6 +105,7 @@ func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 		return nil, err
 	}
 	return slices.DeleteFunc(list.Items, func(pod corev1.Pod) bool {
+		// Keep the pods of active Jobs. Of the other pods, keep those that are failing and whose Job belongs to this CronJob.
 		_, name := pods.OwnerOf(&pod)
 		if slices.Contains(w.ActiveJobs, name) || !pods.IsFailingJobPod(&pod) {
 			return !slices.Contains(w.ActiveJobs, name)
@@ -113,12 +115,14 @@ func (a *Actuator) listRuns(ctx context.Context, w *pods.Workload) ([]corev1.Pod
 	}), nil
 }
 
-// readAgain replaces a snapshot that is from the caches, or older than a write.
+// readAgain replaces the snapshot with one from the API server. That is needed if the snapshot is from the caches, or older than a write.
 func (s *step) readAgain(ctx context.Context) error {
 	w, err := s.actuator.getWorkload(ctx, keyOf(s.Workload))
 	if err != nil {
 		return err
 	}
+	// The step cannot go on if the workload has been recreated, is no longer the agent's to change, or has opted out or in. A step that
+	// only undoes the agent's changes (IsLeaving) does not depend on the ownership.
 	if w.UID != s.Workload.UID || (w.CheckOwnership() != nil && !s.IsLeaving) || w.OptedOut() != s.Workload.OptedOut() {
 		return wait(planner.PollInterval, "it has just been changed")
 	}
@@ -152,7 +156,7 @@ func (s *step) readCluster(ctx context.Context) error {
 		s.Constraints.Err = err
 	}
 	if s.Workload.Resource() != nil {
-		s.Workload.Operated.Err = s.readMembers(ctx) // A rescue goes on despite this error.
+		s.Workload.Operated.Err = s.readMembers(ctx) // The error is stored and not returned, so that a rescue can go on.
 	}
 	return nil
 }
@@ -166,6 +170,7 @@ func (s *step) readNamespace(ctx context.Context) error {
 // follow mostly wait for the kubelets, and so need no fresh reads.
 func (s *step) awaitsOnlyKubelets() bool {
 	set := pods.NewSet(s.Workload, s.Container, s.Pods)
+	// mayUseWatches holds for a rescue none of whose writes was rejected. The custom resources of operators are in no cache.
 	if !s.mayUseWatches() || s.Workload.Operated != nil || set.CountMissing() > 0 {
 		return false
 	}
@@ -176,7 +181,8 @@ func (s *step) awaitsOnlyKubelets() bool {
 }
 
 // readFromCaches adds the constraints to a snapshot that is from the caches. The caches lack parts of each object, so a decision from this
-// snapshot is used only if it writes and refuses nothing, or if isKnownNudge allows it.
+// snapshot is used only if it writes and refuses nothing, or if it only adds a few KiB to a memory limit to make a kubelet update a cgroup
+// (isKnownNudge).
 func (s *step) readFromCaches(ctx context.Context) error {
 	s.Constraints, s.isFromCaches = &planner.Constraints{}, true
 	if errors.Join(s.readNamespace(ctx), s.readConstraints(ctx, s.readNodes)) != nil {
@@ -234,6 +240,7 @@ func (s *step) readScaleUps(ctx context.Context) error {
 
 // readFailedCreates finds the Events in which controllers quote the API server's refusal of a pod.
 func (s *step) readFailedCreates(ctx context.Context) error {
+	// The Events are needed only if a pod is missing, and the workload's status does not say why.
 	if s.Workload.CreateError != "" || !pods.NewSet(s.Workload, s.Container, s.Pods).LacksPod() {
 		return nil
 	}
@@ -245,8 +252,9 @@ func (s *step) readFailedCreates(ctx context.Context) error {
 	return nil
 }
 
-// readMembers reads the other workloads of the custom resource. One field of that resource may set the size of several services, so it also
-// reads the services that share the field with this one.
+// readMembers reads the other workloads of the operator's custom resource that owns the step's workload. One field of that resource may set
+// the size of several containers, in this workload or in the others. Those containers are the members, and it reads their pods and
+// recommendations too.
 func (s *step) readMembers(ctx context.Context) error {
 	if err := s.readSiblings(ctx); err != nil {
 		return err

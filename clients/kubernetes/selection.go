@@ -27,14 +27,17 @@ const leaveTime = 20 * time.Minute
 //
 // A namespace that stops matching is treated like a workload that opts out, for leaveTime. Pods that the agent has scaled down get the size
 // of their manifest back.
+//
+// An agent without a selector has a nil *selection. The methods that say so may be called on it.
 type selection struct {
 	controller *Controller
 	informer   atomic.Pointer[watch.Informer] // nil until it runs
 	matching   sync.Map                       // its keys are the names of namespaces
 	left       sync.Map                       // when a namespace has stopped matching, by its name
 
-	// recommendations has the latest of every service, also in namespaces that do not match. The server sends a recommendation only
-	// once, and a rescue may already be pending when its namespace begins to match.
+	// recommendations holds the latest recommendation of every service (one container of a workload), also in namespaces that do not match.
+	// Tidemark's server sends a recommendation only once. Without this store, an urgent scale-up that was sent before its namespace began
+	// to match would be lost.
 	recommendations cache.ThreadSafeStore
 }
 
@@ -94,12 +97,17 @@ func (s *selection) update(before, after string) {
 	logger.Info("a namespace matches the selector", "namespace", after)
 }
 
-// recheck is called when a namespace begins or ceases to match. It has the agent look at all its services and workloads again.
+// recheck is called when a namespace begins or ceases to match. It makes the agent look again at all services and workloads in that
+// namespace.
 func (s *selection) recheck(namespace string) {
 	k := s.controller
-	if k.Covers(namespace) {
-		k.follow(namespace) // Watch it even without a recommendation, to repair resizes and to end startup boosts.
+	if k.Covers(namespace) { // The namespace matches, and Options.Namespaces does not rule it out.
+		// Watch the namespace even if it has no recommendation. Its pods may have a resize that is stuck, or extra CPU for their start
+		// that the agent has to take back.
+		k.follow(namespace)
 	}
+	// host is the agent that receives the recommendations and hands them to this Controller. It is nil if no agent runs the Controller.
+	// Recheck makes it hand over a service's latest recommendation again.
 	if host := k.sharer.host.Load(); host != nil {
 		services, _ := s.recommendations.IndexKeys(cache.NamespaceIndex, namespace) // It fails only for an unknown index.
 		for _, service := range services {
@@ -126,7 +134,8 @@ func (s *selection) latest(service string) *tidemarkv1.Recommendation {
 	return r
 }
 
-// needsWatch reports whether a namespace matches, or has only recently stopped matching. It is false for a nil selection.
+// needsWatch reports whether the selector is a reason to watch a namespace: the namespace matches, or has only recently stopped matching.
+// It is false for a nil selection. An agent without a selector may act in any namespace, but watches only those in which it has work.
 func (s *selection) needsWatch(namespace string) bool {
 	return s != nil && (!s.excludes(namespace) || s.isLeaving(namespace))
 }
@@ -149,8 +158,9 @@ func (s *selection) excludes(namespace string) bool {
 	return !ok
 }
 
-// check returns an error if a namespace does not match, which may have changed since its work was queued. The error is not reported to
-// Tidemark's server, because another agent may be responsible for the service now.
+// check returns an error if a namespace does not match, which may have changed since its work was queued. Another agent may be responsible
+// for the service now, and Tidemark's server would take a refusal for that agent's. So the error only defers the change, and is marked as
+// Delegated, which means that it is logged and not reported to the server.
 func (s *selection) check(namespace string) error {
 	if !s.excludes(namespace) {
 		return nil

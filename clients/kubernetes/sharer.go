@@ -18,8 +18,9 @@ import (
 )
 
 // The agent gives pods temporary CPU during a surge of load. Such CPU is a loan: it has to be returned when another pod needs that room,
-// the free capacity on the node or under the quota. The planner decides for one service at a time, so this file brings together what all
-// services have borrowed and need, and pauses lending where room is short.
+// the free capacity on the node or under the quota. The package planner decides for one service (one container of a workload) at a time, so
+// this file brings together what all services have borrowed and need, and pauses lending on each node and in each namespace where room is
+// short. Pods with a loan there then return it.
 
 const (
 	// shareInterval is the time between two calls of renewLoanPauses, and shareTimeout bounds the reads of one.
@@ -33,13 +34,15 @@ const (
 // evicted pods. Every few seconds it finds out where loans have to be returned, and enqueues the workloads that have borrowed there.
 type roomSharer struct {
 	controller *Controller
-	neighbours *neighbours
-	loanPauses atomic.Pointer[room.LoanPauses]
-	host       atomic.Pointer[agent.Agent] // nil unless an agent runs the Controller
+	neighbours *neighbours                     // the pods of all workloads that the agent can see
+	loanPauses atomic.Pointer[room.LoanPauses] // where lending is paused; nil at first
+	host       atomic.Pointer[agent.Agent]     // the agent that runs the Controller and talks to the server, or nil
 
 	mu          sync.Mutex
 	commitments map[workloadKey]map[serviceID]room.Commitments // empty commitments are left out
-	evictions   int                                            // how many evictions have begun; see publishCommitments
+	// evictions counts the evictions that have begun. If it changes while the planner decides for a service, that decision is made again,
+	// so that two evicted pods do not count on the same room.
+	evictions int
 
 	eventsRead map[string]time.Time // when the Events of each namespace were last read; only run uses it
 }
@@ -103,7 +106,7 @@ func (s *roomSharer) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		_ = s.controller.confinePanic(ctx, "the sharing of nodes and quotas", func() { s.renewLoanPauses(ctx) }) // The status shows it.
+		_ = s.controller.confinePanic(ctx, "the sharing of nodes and quotas", func() { s.renewLoanPauses(ctx) }) // The status shows a panic.
 	}
 }
 
@@ -120,6 +123,7 @@ func (s *roomSharer) renewLoanPauses(ctx context.Context) {
 	maps.DeleteFunc(s.eventsRead, func(_ string, read time.Time) bool { return time.Since(read) >= failedCreateInterval })
 	for loan := range borrowers {
 		nodeNames = append(nodeNames, loan.Node)
+		// A pod that a full quota has refused does not exist, so only an Event shows that it needs room.
 		cluster.FailedCreates = append(cluster.FailedCreates, s.readFailedCreates(ctx, loan.Namespace)...)
 	}
 	var err error
@@ -149,7 +153,7 @@ func (s *roomSharer) readFailedCreates(ctx context.Context, namespace string) []
 	return list.Items
 }
 
-// logFailure logs only at the debug level, because the steps of the services report an unreachable API server already.
+// logFailure logs a failed read. It uses the debug level, because the work on each service reports an unreachable API server already.
 func (s *roomSharer) logFailure(ctx context.Context, what string, err error) {
 	if err != nil {
 		s.controller.actuator.Logger.DebugContext(ctx, "room is shared without a fresh list", "of", what, "error", err)

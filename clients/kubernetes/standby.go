@@ -20,8 +20,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/agent"
 )
 
-// The agent may run with several replicas, of which one acts and the others are standbys. This file says when a replica is ready, and how a
-// standby serves the admission webhook.
+// The agent may run with several replicas, of which the one that holds a Lease acts, and the others are standbys. This file says when a
+// replica is ready, and how a standby serves the admission webhook.
 //
 // The API server calls the webhook of any replica, but the acting one has to see every call. From the calls it learns that the webhook is
 // reachable, which size a new pod was given, and that a pod was refused. It may also know sizes that are stored only in its memory. So a
@@ -34,15 +34,16 @@ const (
 	forwardDialTimeout = 500 * time.Millisecond
 	// forwardConnections is how many connections a standby keeps, so that a burst takes no TLS handshake for each pod.
 	forwardConnections = 64
-	// maxWarmUp is how long readiness waits for recommendations and caches. The webhook needs those for startup boosts. It can give new
-	// pods their size without them, and that matters more.
+	// maxWarmUp is how long readiness waits for recommendations and caches. The webhook needs those to give a pod extra CPU for its start.
+	// It can give new pods their size without them, and that matters more.
 	maxWarmUp = 30 * time.Second
 )
 
 // IsActing implements agent.Replica.
 func (k *Controller) IsActing() bool { return k.election.isActing() }
 
-// Synced implements agent.Replica.
+// Synced implements agent.Replica. It is called once the recommendations have arrived from Tidemark's server. Without a leader election the
+// agent is ready then. With one, becomeReady decides.
 func (k *Controller) Synced() {
 	k.hasSynced.Store(true)
 	if k.election == nil {
@@ -60,9 +61,12 @@ func (k *Controller) becomeReady(ctx context.Context) error {
 	return err
 }
 
+// canAnswer reports whether this replica can answer the webhook's calls by itself.
 func (k *Controller) canAnswer() bool {
 	started, pause := k.status()
 	switch {
+	// These are always required: the webhook is registered, the holder of the Lease is known, and so are the namespaces that match the
+	// agent's selector.
 	case !k.admission.isRegistered(), !k.election.isInformed(), !k.selection.isListed():
 		return false
 	case time.Since(started) > maxWarmUp:
@@ -70,6 +74,7 @@ func (k *Controller) canAnswer() bool {
 	// Wait for the recommendations, unless Tidemark's server is unreachable. It may have been on the drained node too.
 	case !k.hasSynced.Load() && pause != agent.PausedByReconnect:
 		return false
+	// The agent watches the pods of the whole cluster, and that watch has not synced yet.
 	case k.sharer.neighbours.allPods.Load() != nil && !k.sharer.neighbours.seesAll():
 		return false
 	default:
@@ -107,6 +112,7 @@ func (a *admission) askActingReplica(r *http.Request, review []byte, timeout tim
 	return answer
 }
 
+// forward sends an AdmissionReview to the replica at an address, and waits for its answer for half of the API server's timeout.
 func (a *admission) forward(ctx context.Context, address string, review []byte, timeout time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout/2)
 	defer cancel()
@@ -133,6 +139,7 @@ func (a *admission) dialReplica(ctx context.Context, network, address string) (n
 	if err != nil {
 		return nil, err
 	}
+	// All replicas serve the same certificate. It does not name their pods' addresses, so the handshake asks for a name that it does have.
 	config := &tls.Config{RootCAs: x509.NewCertPool()}
 	config.RootCAs.AddCert(own.Leaf)
 	switch {

@@ -27,6 +27,8 @@ import (
 const stepTimeout = 30 * time.Second
 
 // Actuator finds, reads and changes workloads for a Controller.
+//
+// A service's key has the form tenant/name, where the tenant is usually a namespace.
 type Actuator struct {
 	Client kubernetes.Interface
 	// Dynamic reads and writes the groups of a recommendation, which are copies of a workload with another size.
@@ -70,11 +72,11 @@ type step struct {
 
 	actuator           *Actuator
 	controller         *Controller
-	isFromCaches       bool             // see readFromCaches
-	hasSetNote         bool             // the step has written the note, so the snapshot may lack it
-	isConfirmed        bool             // see confirmWithServer
-	workloadsInTransit []*pods.Workload // see readWorkloadsInTransit
-	evictions          int              // how many evictions had begun when the step read the kept room; see keptroom.go
+	isFromCaches       bool             // the constraints are from the informers' caches, whose objects are incomplete
+	hasSetNote         bool             // the step has written the note (the agent's annotation), which the snapshot predates
+	isConfirmed        bool             // Tidemark's server has confirmed that the recommendation is still valid
+	workloadsInTransit []*pods.Workload // workloads with a terminating or unscheduled pod; read just after the agent's start
+	evictions          int              // how many evictions had begun when the step last called readKeptRoom
 }
 
 // newStep reads what it takes to apply a recommendation.
@@ -97,7 +99,7 @@ func (k *Controller) newStep(ctx context.Context, r *tidemarkv1.Recommendation) 
 }
 
 // cachedRescue saves reads from the API server during a rescue, which is an urgent scale-up. If the caches show that all pods have been
-// resized already, it returns a step from the caches, as after an event. Otherwise it returns nil.
+// resized already, it returns a step whose workload and pods are from the caches. Otherwise it returns nil.
 func (k *Controller) cachedRescue(ctx context.Context, r *tidemarkv1.Recommendation) *step {
 	key := k.actuator.locate(r)
 	from := k.cachesOf(key.namespace)
@@ -128,7 +130,8 @@ func (k *Controller) stepFor(service planner.Service) *step {
 // run asks the planner for the next action, and executes it. If the planner needs more facts, run reads them and asks again. If the API
 // server rejects a write, it asks again too, and fails if the planner finds no other way.
 //
-// It writes only what was decided from the API server's own answers, and not from the caches. The exception is a nudge; see isKnownNudge.
+// It writes only what was decided from the API server's own answers, and not from the caches. The exception is a nudge, which adds a few
+// KiB to a memory limit (isKnownNudge).
 func (s *step) run(ctx context.Context) (planner.Decision, error) {
 	for {
 		action := planner.Next(&s.Snapshot, time.Now())
@@ -142,12 +145,15 @@ func (s *step) run(ctx context.Context) (planner.Decision, error) {
 		if err := s.checkMayWrite(); err != nil {
 			return action, err
 		}
+		// The planner asks for a write that has been rejected in this step already, so it has found no other way.
 		if err := action.Rejection(s.Rejections); err != nil {
 			return action, err
 		}
 		if action.NeedsServer && !s.confirmWithServer(ctx) {
 			return action, wait(planner.PollInterval, "the server has yet to confirm the change")
 		}
+		// Tell the other services which free capacity this action counts on. That fails if another step has evicted a pod meanwhile, whose
+		// replacement may need the same capacity. Then read what is reserved for such replacements, and decide again.
 		if !s.publishCommitments(&action) {
 			s.readKeptRoom()
 			continue
@@ -161,7 +167,8 @@ func (s *step) run(ctx context.Context) (planner.Decision, error) {
 		}
 		usesWatches := s.mayUseWatches()
 		s.Rejections[action.Writes[written].ID()] = err
-		// The snapshot is older than the step's own writes, or the watches may have caused the rejection. Read everything again.
+		// Read everything again if this step has made writes, which the snapshot does not show. Do so too if the step has used objects from
+		// the informers, because those may have been out of date and so have caused the rejection.
 		if written > 0 || usesWatches {
 			s.Constraints = nil
 		}
@@ -179,6 +186,7 @@ func (s *step) checkMayWrite() error {
 
 // confirmWithServer reports whether the step's recommendation is still valid, as Tidemark's server may have withdrawn it.
 func (s *step) confirmWithServer(ctx context.Context) bool {
+	// host is the agent that talks to the server. If the Controller runs without one, there is no server to ask.
 	host := s.controller.sharer.host.Load()
 	s.isConfirmed = s.isConfirmed || host == nil || host.IsUpToDate(ctx, s.Recommendation)
 	return s.isConfirmed
@@ -188,12 +196,16 @@ func (s *step) confirmWithServer(ctx context.Context) bool {
 // which case the planner has to decide again. A snapshot without Constraints is from the caches, or out of date.
 func (s *step) readWhatIsNeeded(ctx context.Context, action *planner.Decision) (bool, error) {
 	switch {
+	// A write has to be decided from the API server's own answers.
 	case s.Constraints == nil && len(action.Writes) > 0 && !s.isKnownNudge(action):
 		return true, s.readAgain(ctx)
+	// The planner has come to a decision without writes, and has needed no constraints for that.
 	case s.Constraints == nil && !action.NeedsConstraints && len(action.Writes) == 0:
 		return false, nil
+	// All pods have been resized for an urgent scale-up, so the caches are enough to wait for the kubelets.
 	case s.Constraints == nil && s.awaitsOnlyKubelets():
 		return true, s.readFromCaches(ctx)
+	// The planner needs the constraints, or has decided more from cached ones than they can be trusted for.
 	case s.Constraints == nil, s.isFromCaches && !onlyWaits(action) && !s.isKnownNudge(action):
 		return true, s.readAgain(ctx)
 	}
@@ -230,9 +242,11 @@ func onlyWaits(action *planner.Decision) bool {
 	}
 }
 
-// toApplyResult converts the result of a step to the return values of ApplyWithLimits.
+// toApplyResult converts the result of a step to the return values of ApplyWithLimits, which the agent reports to Tidemark's server. A
+// finished change returns its requests and limits. In every other case, an error says why the change waits or is refused.
 func (s *step) toApplyResult(action *planner.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
-	// partial is the size after a change that a constraint has cut short. It is set if no source reports that size to the server.
+	// partial is the size after a change that a constraint has cut short. The server normally learns the size of a service from its metrics
+	// (IsReported). partial is set only if it does not.
 	var partial *tidemarkv1.Size
 	switch {
 	case err != nil:
@@ -241,6 +255,7 @@ func (s *step) toApplyResult(action *planner.Decision, err error) (*tidemarkv1.S
 	case action.Outcome == planner.Done, action.Outcome == planner.Change && s.actuator.DryRun:
 		size, limits := action.Size.ToAPI(s.Workload)
 		if len(s.Pods) == 0 || s.Workload.IsAsleep() {
+			// The workload has no pods or is scaled to zero, so no pod shows the limits.
 			limits = nil
 		}
 		return size, limits, nil

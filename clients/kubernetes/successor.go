@@ -22,7 +22,7 @@ import (
 // Without that check, the agent could evict a pod that an admission policy then keeps from coming back.
 
 // probeSuccessor returns an error unless the successor would be admitted. If the dry run has not reached the admission policies, it allows
-// the eviction only for a pod that does not serve anyway.
+// the eviction only for a pod that does no useful work anyway (probe.Serves is false).
 func (s *step) probeSuccessor(ctx context.Context, probe planner.ProbeEviction) error {
 	successor := s.successorOf(probe)
 	client, dryRun := s.actuator.Client.CoreV1().Pods(successor.Namespace), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
@@ -54,7 +54,7 @@ func (s *step) probeSuccessor(ctx context.Context, probe planner.ProbeEviction) 
 	case probe.Serves:
 		return refuse("it still serves, and the dry run of its successor has not reached the admission policies (%s)", dryrun.Quote(err.Error()))
 	default:
-		return nil // It is down anyway, and a successor that is refused gets an earlier size.
+		return nil // The pod is down anyway. If its successor is refused, the agent falls back to an earlier size.
 	}
 }
 
@@ -71,8 +71,9 @@ func hasMissedPolicies(err error) bool {
 	return slices.ContainsFunc(answer.Status().Details.Causes, func(cause metav1.StatusCause) bool { return cause.Field != "" })
 }
 
-// checkUnchanged refuses the eviction if a webhook would give the successor a further container or other nodes. The planner has found a
-// node only for a pod like the old one, or like the one that its controller sends.
+// checkUnchanged refuses the eviction if a webhook would give the successor a further container or other nodes. The package planner, which
+// has asked for the eviction, has found a node only for a pod like the old one, or like the one that its controller sends. old is the spec
+// of the pod to evict, sent is the spec in the dry run, and admitted is what the API server has returned.
 func checkUnchanged(old, sent, admitted *corev1.PodSpec) error {
 	for _, container := range kube.LongRunning(admitted) {
 		if pods.FindContainer(old, container.Name) == nil && pods.FindContainer(sent, container.Name) == nil {
@@ -92,7 +93,8 @@ func asksForSameNodes(a, b *corev1.PodSpec) bool {
 	return a.Affinity == nil || equality.Semantic.DeepEqual(a.Affinity.NodeAffinity, b.Affinity.NodeAffinity)
 }
 
-// successorOf returns the pod that the controller of another would create in its place, with a generated name.
+// successorOf returns the pod that the controller would create in place of probe.Pod, with the intended size and a generated name. If its
+// template is not known for certain, it is a copy of the old pod.
 func (s *step) successorOf(probe planner.ProbeEviction) *corev1.Pod {
 	pod := dryrun.CopyOf(probe.Pod)
 	if s.knowsNextTemplate() {
@@ -104,7 +106,7 @@ func (s *step) successorOf(probe planner.ProbeEviction) *corev1.Pod {
 	return pod
 }
 
-// knowsNextTemplate reports whether any pod of the workload would be replaced by one from its present template.
+// knowsNextTemplate reports whether every pod of the workload would be replaced by a pod from the workload's present template.
 func (s *step) knowsNextTemplate() bool {
 	w := s.Workload
 	switch {

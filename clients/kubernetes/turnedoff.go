@@ -20,8 +20,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// A team turns sizing off with an annotation or a label. One of Tidemark's sources reads that setting and reports it to the server, which
-// takes a while. This file lets the agent respect such a setting before the server has confirmed it.
+// A team turns sizing off with an annotation or a label. One of Tidemark's sources, which collect metrics and settings from the cluster,
+// reads that setting and reports it to the server, which takes a while. This file lets the agent respect such a setting before the server
+// has confirmed it.
 
 const (
 	modeSetting = "mode"
@@ -33,6 +34,7 @@ const (
 // People restart their pods right after that, or in the same commit, so the first new pod is there before the server has said whether the
 // setting counts. The namespace is nil or empty if it could not be read.
 func (k *Controller) remainingOffTime(w *pods.Workload, namespace *corev1.Namespace) time.Duration {
+	// Collect the settings in the form in which a source would report them: as labels whose names say where the setting was written.
 	settings, writes := map[string]string{}, w.ManagedFields
 	maps.Copy(settings, w.Labels)
 	kube.TeamSettingsIn(w.Annotations).Or(w.Resource().Team()).AddTo(settings, labelname.OnWorkload)
@@ -52,12 +54,14 @@ func (k *Controller) remainingOffTime(w *pods.Workload, namespace *corev1.Namesp
 	for _, r := range k.recommendationsOf(w) {
 		isOff := r.GetModes().GetCpu() == tidemarkv1.Mode_MODE_OFF && r.GetModes().GetMemory() == tidemarkv1.Mode_MODE_OFF
 		switch {
-		// The server agrees. Keep leaving new pods alone, for as long as the agent's size is still noted on the workload.
+		// The server agrees. The agent's annotation on the workload may still hold a size for new pods, so keep leaving them alone.
 		case isOff && saysOff(r.GetLabels()):
 			remaining = maxUnconfirmedOff
-		case saysOff(r.GetLabels()): // The server has seen the setting, and the central policy or a pin overrules it.
+		// The server has seen the setting, and overrules it by the central policy or by a pin, which is a size that a person has fixed.
+		case saysOff(r.GetLabels()):
 			return 0
-		case model.HasReason(r, reason.Pinned) && !hasOptedOut: // A size that a person has pinned may overrule it, so the server decides.
+		// The server has not seen the setting yet. A pin may overrule the mode "off", though not an opt-out, so the server decides.
+		case model.HasReason(r, reason.Pinned) && !hasOptedOut:
 			return 0
 		}
 	}
@@ -68,7 +72,9 @@ func (k *Controller) remainingOffTime(w *pods.Workload, namespace *corev1.Namesp
 // happens if the source is Prometheus, whose metrics never show those settings.
 func checkUnreadSettings(w *pods.Workload, r *tidemarkv1.Recommendation) error {
 	unread := w.Resource().Team().Unread(r.GetLabels())
+	// "Off" may forbid any recommendation. Any other setting may forbid a change, but an urgent scale-up (a rescue) goes ahead.
 	mayBeForbidden := unread.IsOff() || (model.HasChange(r) && !model.IsRescue(r) && len(unread.Values) > 0)
+	// A hold, by which a team suspends all changes, always counts. The other settings do not count against a pinned size.
 	if unread.Holds(time.Now()) || (mayBeForbidden && !model.HasReason(r, reason.Pinned)) {
 		return errors.New(w.Resource().DescribeUnread(unread))
 	}
@@ -80,6 +86,7 @@ func saysOff(labels map[string]string) bool {
 	if _, hasOptedOut := labelname.FindOptOut(labels); hasOptedOut {
 		return true
 	}
+	// An origin is an object on which a team can write settings, such as the workload or its namespace. The first that sets a mode wins.
 	for _, origin := range labelname.Origins {
 		if mode := labels[string(origin)+modeSetting]; mode != "" {
 			return mode == "off"
@@ -108,6 +115,7 @@ func lastWriteOfMode(entries []metav1.ManagedFieldsEntry) (last time.Time) {
 // readTurnedOff tells the planner that sizing has just been turned off. The planner would otherwise resize the new pods that the webhook
 // has left alone.
 func (s *step) readTurnedOff(ctx context.Context) error {
+	// The setting matters only if the workload has a note (the agent's annotation with the size for its pods), and a pod lacks that size.
 	if len(note.Containers(s.Workload)) == 0 {
 		return nil
 	}

@@ -11,11 +11,11 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/planner"
 )
 
-// A node can attach only a limited number of volumes. Before the agent moves a pod with a volume to another node, the planner checks that
-// the node can attach one more. This file reads those limits from the CSINodes.
+// A node can attach only a limited number of volumes. Before the agent moves a pod with a volume to another node, the package planner,
+// which decides on evictions, checks that the node can attach one more. This file reads those limits from the CSINodes.
 
-// volumeLimitsLifetime is how long the limits are cached. It is as short as for the list of nodes before a move, because a node that has
-// just been added has a limit too.
+// volumeLimitsLifetime is how long the limits are cached. While a pod may have to move, the list of nodes is renewed every few seconds. The
+// limits are renewed as often, or a node that has just been added would seem to have no limit.
 const volumeLimitsLifetime = planner.DownInterval
 
 // readVolumeLimits returns how many volumes a volume's CSI driver can attach, for each node that has such a limit.
@@ -46,7 +46,8 @@ func (k *Controller) readVolumeLimits(ctx context.Context, volume *corev1.Persis
 	return limits, nil
 }
 
-// driverOf returns the CSI driver that attaches a volume, or "". Older kinds of disk have been migrated to one.
+// driverOf returns the CSI driver that attaches a volume, or "". Kubernetes hands the in-tree volume types of AWS, GCE and Azure to the CSI
+// driver of that cloud.
 func driverOf(volume *corev1.PersistentVolume) string {
 	switch source := volume.Spec; {
 	case source.CSI != nil:

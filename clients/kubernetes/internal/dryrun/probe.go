@@ -32,6 +32,7 @@ type probe struct {
 // newProbe returns a probe that sends pod in its dry runs, and stands for the real pod original.
 func newProbe(pod, original *corev1.Pod, container string, resize func(*corev1.Pod, pods.Size)) *probe {
 	p := &probe{pod: pod, container: container, resize: resize}
+	// The pods of a StatefulSet have a GenerateName too, but their controller chooses the name.
 	if kind, _ := pods.OwnerOf(original); original.GenerateName == "" || kind == pods.StatefulSet {
 		p.name = original.Name
 	}
@@ -63,7 +64,8 @@ func allContainers(spec *corev1.PodSpec) (all []*corev1.Container) {
 }
 
 // resizeLikeRunning returns a function for probe.resize. It gives the named container the size to try, and all others the sizes that they
-// have in a running pod, since a policy may limit their sum. Nudges (the few KiB that the agent adds to repair a cgroup) are left out.
+// have in a running pod, since a policy may limit their sum. The agent may have added a few KiB to a memory limit, to make a kubelet update
+// the pod's cgroup. pods.SizeOf leaves those out.
 func resizeLikeRunning(running *corev1.Pod, name string) func(*corev1.Pod, pods.Size) {
 	return func(pod *corev1.Pod, size pods.Size) {
 		for _, container := range allContainers(&pod.Spec) {
@@ -80,6 +82,7 @@ func resizeLikeRunning(running *corev1.Pod, name string) func(*corev1.Pod, pods.
 	}
 }
 
+// withoutSize returns a copy of the resources without CPU and memory.
 func withoutSize(resources corev1.ResourceRequirements) corev1.ResourceRequirements {
 	resources = *resources.DeepCopy()
 	for _, r := range pods.Resources {
@@ -113,6 +116,7 @@ func FromTemplate(kind string, template *corev1.PodTemplateSpec, existing *corev
 	case pods.StatefulSet: // Derive the labels from the pod's name, because a team can edit the labels, but not the name.
 		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.StatefulSetPodNameLabel, existing.Name)
 		metav1.SetMetaDataLabel(&pod.ObjectMeta, appsv1.PodIndexLabel, existing.Name[strings.LastIndex(existing.Name, "-")+1:])
+		// The StatefulSet controller also adds the host name, and a volume for each of its volumeClaimTemplates.
 		pod.Spec.Hostname, pod.Spec.Subdomain = existing.Spec.Hostname, existing.Spec.Subdomain
 		var claims []corev1.Volume
 		for _, volume := range existing.Spec.Volumes {
@@ -148,6 +152,7 @@ func CopyOf(old *corev1.Pod) *corev1.Pod {
 	pod.Labels, pod.Annotations = maps.Clone(old.Labels), maps.Clone(old.Annotations)
 	spec := &pod.Spec
 	spec.NodeName, spec.EphemeralContainers = "", nil
+	// Admission fills these in from the PriorityClass and the RuntimeClass.
 	spec.Priority, spec.PreemptionPolicy, spec.Overhead = nil, nil, nil
 	for _, constraint := range spec.TopologySpreadConstraints {
 		removeMergedKeys(constraint.LabelSelector, metav1.LabelSelectorOpIn, constraint.MatchLabelKeys)
@@ -193,7 +198,8 @@ type fingerprint [sha256.Size]byte
 // tokenVolumePrefix begins the random name of the volume that the API server adds for a pod's service account.
 const tokenVolumePrefix = "kube-api-access-"
 
-// fingerprintOf hashes every part of a pod that an admission policy may depend on, apart from its name.
+// fingerprintOf hashes every part of a pod that an admission policy may depend on, apart from its name. It leaves out what differs between
+// otherwise equal pods: scheduling gates, the token volume with its random name, and the order of the volumes.
 func fingerprintOf(pod *corev1.Pod) fingerprint {
 	pod = CopyOf(pod)
 	pod.GenerateName = ""

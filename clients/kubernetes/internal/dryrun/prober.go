@@ -24,8 +24,8 @@ import (
 // This file answers the question "would the admission policies allow this container to go from 1Gi to 2Gi, and if not, how far?". It does
 // so by creating probes in dry runs. A probe is a pod that looks like a real pod of the workload, but has the size in question.
 //
-// A nudge is a few KiB that the agent may add to a memory limit after a raise, to make a kubelet update the pod's cgroup. A raise is
-// therefore asked about with a margin for the nudges.
+// A nudge is a few KiB that the agent may add to a memory limit after a raise, to make a kubelet update the pod's cgroup. A raise (a
+// scale-up) is therefore asked about with a margin for the nudges.
 
 // TokenAnnotation marks the object of a dry run. Its value is a random token, by which the agent's own webhook recognizes the dry run.
 const TokenAnnotation = "probe.tidemark.dev/token"
@@ -33,8 +33,8 @@ const TokenAnnotation = "probe.tidemark.dev/token"
 const (
 	// dryRunTimeout is how long a dry run may take.
 	dryRunTimeout = time.Second
-	// resultsLifetime is how long the results of a probe are cached. Once they have shown the bound of a policy, the refusals among them
-	// stay for boundLifetime, because finding a bound takes several dry runs.
+	// resultsLifetime is how long the results of a probe are cached. If they have shown a policy's bound, which is the furthest size that
+	// it admits, the refusals among them stay for boundLifetime, because finding a bound takes several dry runs.
 	resultsLifetime = time.Minute
 	boundLifetime   = 10 * time.Minute
 	// minLifetime is how long results stay cached even if Question.Since asks for newer ones.
@@ -66,7 +66,7 @@ type Answer struct {
 
 	isByWebhook    bool   // a mutating webhook has cut the change
 	hasMargin      bool   // all of the change is admitted, also with nudges
-	presentSizeCut string // see search.presentSizeCut
+	presentSizeCut string // how a mutating webhook would lower even the present size in a new pod, or ""
 }
 
 // IsBinding reports whether the change must not go beyond Size. That is so if the answer is known. It is also so if a mutating webhook has
@@ -128,6 +128,7 @@ func NewProber(cluster Cluster, clock clock.Clock) *Prober {
 // HasAdmittedNudges reports whether a question only asks to nudge a pod, and the dry run for that pod's last raise included the margin for
 // nudges. No further dry run is needed then. The pod may be a stripped one from the agent's caches.
 func (p *Prober) HasAdmittedNudges(q Question) bool {
+	// A question about a nudge goes from the pod's size to that size plus the margin, and announces no further nudges.
 	if q.Pod == nil || q.MayBeNudged || q.To != WithNudges(q.From) {
 		return false
 	}
@@ -135,8 +136,9 @@ func (p *Prober) HasAdmittedNudges(q Question) bool {
 	return ok
 }
 
-// Ask answers a question about the pods of a set. The set's workload must be a complete object from the API server, and not a stripped one
-// from the agent's caches. main names the main container, whose size some init containers of new pods follow.
+// Ask answers a question about the pods of a set, which are the replicas of one workload. The set's workload must be a complete object from
+// the API server, and not a stripped one from the agent's caches. main names the workload's main container. In new pods, the init
+// containers that are declared with its size get its new size too.
 func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question) Answer {
 	if p.HasAdmittedNudges(q) {
 		return Answer{Size: q.To}
@@ -154,6 +156,8 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 		}
 		return answer
 	}
+	// The question is about the workload's next pods. A built-in kind has a template for those. For a custom kind, only a copy of an
+	// existing pod will do.
 	w, sample := set.Workload, samplePod(set)
 	switch {
 	case !w.IsCustom():
@@ -211,9 +215,11 @@ func (p *Prober) askAboutRunningPod(ctx context.Context, set *pods.Set, q Questi
 	switch isInjected := pods.FindAnyContainer(&template.Spec, q.Container) == nil; {
 	case answer.IsUnknown && isInjected: // Only the agent's webhook can size such a container, and there may be none.
 		return p.askAboutCopy(ctx, w, asCopy, q)
+	// No second probe is needed if nothing of the change is admitted, or if the template leads to a pod like the running one.
 	case answer.Size == q.From, p.wouldCreate(fromTemplate, q.Pod):
 		return answer
 	}
+	// Ask with the copy, about the part of the change that the first probe was admitted with.
 	q.To, q.MayBeNudged = answer.Size, q.MayBeNudged && answer.Size[pods.Memory].Limit > q.From[pods.Memory].Limit
 	second := p.askAboutCopy(ctx, w, asCopy, q)
 	second.Refusal, second.hasMargin = cmp.Or(second.Refusal, answer.Refusal), second.hasMargin && answer.hasMargin
@@ -249,6 +255,7 @@ func (p *Prober) askAboutCopy(ctx context.Context, w *pods.Workload, asCopy *pro
 	}
 	withoutSidecar := asCopy.withoutContainer()
 	injected := p.ask(ctx, withoutSidecar, q)
+	// The zero fingerprint means that no dry run has returned a pod with the container.
 	if _, known := p.resultsOf(withoutSidecar, time.Time{}); known.wouldCreate(fingerprint{}) && injected.IsUnknown {
 		return answer // No webhook injects it.
 	}
@@ -262,7 +269,7 @@ func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer)
 	s.dryRun = func(size pods.Size) result {
 		r, createdSpec := p.dryRun(ctx, &call{probe: pr, size: size, name: pr.name})
 		// The name is taken by the real pod, so the API server has returned no pod. Only a returned pod shows what webhooks change, so ask
-		// again with a generated name.
+		// again with a generated name. The search for a bound, which has few dry runs to spend, does without that.
 		if r.isNameTaken && !s.isSearching {
 			r, createdSpec = p.dryRun(ctx, &call{probe: pr, size: size})
 		}
@@ -277,6 +284,7 @@ func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer)
 	}
 	answer.presentSizeCut = s.presentSizeCut
 	if answer.Size != q.To && !answer.IsUnknown {
+		// The results show a bound, so they stay cached for longer.
 		p.results.Set(key, known, boundLifetime-p.clock.Since(known.began))
 	}
 	return answer
@@ -299,6 +307,7 @@ func (p *Prober) boundsOf(pr *probe) *bounds {
 // resultsOf returns the cached results of a probe, and their key. It starts over with no results if the cached ones began before since, and
 // are at least minLifetime old.
 func (p *Prober) resultsOf(pr *probe, since time.Time) (probeKey, *results) {
+	// The results for all sizes of the probed container share one entry, so the key is computed with a fixed size.
 	anyAmount := pods.Amount{Request: 1, Limit: 1}
 	key := probeKey{fingerprintOf(pr.withSize(pods.Size{anyAmount, anyAmount})), pr.name, pr.container}
 	if found, ok := p.results.Get(key); ok {
@@ -350,6 +359,7 @@ func (p *Prober) dryRun(ctx context.Context, c *call) (result, fingerprint) {
 		r.refusal = "a new pod has no container " + c.probe.container
 		return r, fingerprint{}
 	}
+	// Another webhook has injected the container, and the agent's webhook has not seen it. So the size in question was never tried.
 	if pods.FindAnyContainer(&c.probe.pod.Spec, c.probe.container) == nil && !c.hasSeenContainer() {
 		r.refusal = "only the agent's webhook can give a size to the injected container " + c.probe.container
 		return r, specFingerprintOf(created)

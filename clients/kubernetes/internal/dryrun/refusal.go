@@ -34,10 +34,12 @@ func Quote(words string) string {
 	return model.ValidText(strings.Join(strings.Fields(words), " "), maxRefusalLength)
 }
 
-// IsQuotedIn reports whether a controller's message about a pod that it could not create contains the refusal that a dry run has got. Names
-// and numbers are ignored.
+// IsQuotedIn reports whether a real pod and a dry run were refused for the same cause. message is what a controller has reported about a
+// pod that it could not create, and refusal is the API server's answer to the dry run. Names and numbers are ignored.
 func IsQuotedIn(message, refusal string) bool {
-	const compared = maxRefusalLength / 2 // The controller's own words come first, so less of the refusal may be left in its message.
+	// Both texts have been cut to maxRefusalLength. The controller's own words come first in its message, so the end of the refusal may be
+	// missing there, and only the first half is compared.
+	const compared = maxRefusalLength / 2
 	refusal = changingWords.ReplaceAllString(refusal[:min(len(refusal), compared)], "")
 	return strings.Contains(changingWords.ReplaceAllString(message, ""), refusal)
 }

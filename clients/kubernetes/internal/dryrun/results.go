@@ -9,7 +9,7 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// This file caches the results of dry runs, so that the replicas of a workload and the agent's repeated steps do not each ask the API
+// This file caches the results of dry runs, so that the replicas of a workload and the agent's repeated decisions do not each ask the API
 // server. A probe is the pod that is sent in a dry run. The bound of a policy is the furthest size that it admits. After a refusal, a
 // search tries some sizes to find that bound.
 
@@ -17,10 +17,10 @@ const (
 	// maxSearchRuns is how many sizes the search for a bound may try with one probe, until the probe's results expire. The dry runs of the
 	// wanted size and of the present size do not count.
 	maxSearchRuns = 5
-	// maxBounds is how many bounds of one revision are kept.
+	// maxBounds is how many bounds are kept for the pods of one controller, such as a ReplicaSet.
 	maxBounds = 2
-	// lateRetryDelay is how long a probe is not sent again after its dry run has timed out. One step of the agent asks several questions,
-	// and an urgent raise would otherwise wait for the timeout of each.
+	// lateRetryDelay is how long a probe is not sent again after its dry run has timed out. One decision of the agent asks about several
+	// sizes, and an urgent scale-up would otherwise wait for the timeout of each.
 	lateRetryDelay = 2 * time.Second
 )
 
@@ -38,7 +38,7 @@ type result struct {
 
 // results are the cached results of one probe. They are safe for concurrent use.
 type results struct {
-	began time.Time
+	began time.Time // when this cache entry was created
 
 	mu          sync.Mutex
 	all         []result
@@ -49,7 +49,8 @@ type results struct {
 }
 
 // find returns an earlier result for a size, and whether there is one. As long as no size has been refused, a size also counts as admitted
-// if it was admitted with the extra memory of WithNudges.
+// if it was admitted with 1Mi more memory. WithNudges adds that margin for the tiny resizes by which the agent makes a kubelet update a
+// cgroup.
 //
 // Refusals may be cached for long. Admissions expire after resultsLifetime, because the policy may have become stricter.
 func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
@@ -68,6 +69,7 @@ func (rs *results) find(size pods.Size, now time.Time) (result, bool) {
 			return result{asked: size, admittedSize: size, isAdmitted: true, refusal: earlier.refusal}, true
 		}
 	}
+	// If a dry run has just timed out, that timeout is the result for every size, so that the caller does not wait again.
 	return rs.late, now.Sub(rs.late.time) < lateRetryDelay
 }
 
@@ -100,15 +102,15 @@ func (rs *results) beginSearch() (isFirst bool) {
 	return isFirst
 }
 
-// wouldCreate reports whether the dry runs have shown that the probe becomes a pod with that spec.
+// wouldCreate reports whether the dry runs have shown that the probe, after all webhooks, becomes a pod whose spec has that hash.
 func (rs *results) wouldCreate(spec fingerprint) bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	return rs.createdSpec == spec
 }
 
-// bounds are the sizes at which the searches for the pods of one revision have ended. A policy may treat those pods differently, so a bound
-// is only a size to try, and no answer. They are safe for concurrent use.
+// bounds are the sizes at which earlier searches have ended, for the pods of one controller. A policy may treat those pods differently, so
+// a bound is only a size that is worth a dry run, and not an answer. They are safe for concurrent use.
 type bounds struct {
 	mu    sync.Mutex
 	sizes []pods.Size

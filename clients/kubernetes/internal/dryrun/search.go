@@ -33,10 +33,10 @@ func addMemory(size pods.Size, bytes int64) pods.Size {
 
 // search answers one question with the dry runs of one probe, which is the pod that is sent in them.
 type search struct {
-	results *results
-	bounds  *bounds
+	results *results // the cached dry runs of this probe
+	bounds  *bounds  // where earlier searches for pods of the same controller have ended
 	now     time.Time
-	dryRun  func(pods.Size) result // It adds to the results.
+	dryRun  func(pods.Size) result // makes a dry run with a size, and caches its result in results
 	from    pods.Size              // the present size
 	// isSearching says that the wanted size has been refused.
 	isSearching bool
@@ -52,6 +52,7 @@ func (s *search) ask(size pods.Size) result {
 		r = s.dryRun(size)
 	}
 	for _, resource := range pods.Resources {
+		// kept is the part of the asked amount that the container has already. If the returned pod has less, a webhook cuts that too.
 		kept, admitted := s.from[resource].AtMost(size[resource]), r.admittedSize[resource]
 		admitted.Limit = cmp.Or(admitted.Limit, kept.Limit) // A pod without a limit may use any amount.
 		if r.isAdmitted && kept.Exceeds(admitted) {
@@ -108,10 +109,12 @@ func (s *search) answer(to pods.Size) Answer {
 		}
 		return Answer{Size: to, Refusal: wanted.refusal}
 	}
+	// The wanted size is refused. If the present size is refused too, the refusal says nothing about sizes, and a search is useless.
 	if present := s.ask(s.from); wanted.isLate || !present.isAdmitted {
 		return Answer{Size: s.from, Refusal: cmp.Or(present.refusal, wanted.refusal), IsUnknown: true, IsLate: wanted.isLate || present.isLate}
 	}
 	s.isSearching = true
+	// Another replica may have found the bound already. Try that before the first search with this probe.
 	if s.results.beginSearch() {
 		if part := s.tryBounds(s.from, to); part != s.from {
 			return Answer{Size: part, Refusal: wanted.refusal}
@@ -142,7 +145,8 @@ func describeChange(r result) string {
 }
 
 // findPart returns as much of a refused change as is admitted. A policy does not say where its bound is, so it tries each resource alone,
-// then the memory limit alone, and last a part of what is left. Memory comes first, as a container is killed for lack of that.
+// then the memory limit alone, and last bisects what is left of each resource. Memory comes first, as a container is killed for lack of
+// that.
 func (s *search) findPart(to pods.Size) pods.Size {
 	best := s.from
 	for _, r := range []pods.Resource{pods.Memory, pods.CPU} {
@@ -173,6 +177,8 @@ func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount
 		}
 		return a.Request
 	}
+	// best is the furthest amount that is known to be admitted, and bound is the nearest value that is not. Each round tries a value
+	// between the two, and moves one of them there. Once the dry runs are used up, every value counts as refused.
 	for bound := leading(refused); ; {
 		next, ok := roundBetween(r, min(leading(best), bound), max(leading(best), bound))
 		if !ok {
@@ -221,6 +227,8 @@ func roundBetween(r pods.Resource, low, high int64) (int64, bool) {
 	case r == pods.CPU:
 		unit = pods.Core / 10
 	}
+	// The step is the largest power of two, in units, that fits between low and the mean. Between 1Gi and 4Gi that is 1Gi, and the result
+	// is 2Gi.
 	step := unit * math.Exp2(math.Floor(math.Log2((mean-float64(low))/unit)))
 	amount := int64(math.Round(math.Round(mean/step)*step/float64(granularity(r)))) * granularity(r)
 	return amount, low < amount && amount < high

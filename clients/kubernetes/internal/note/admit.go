@@ -11,8 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file applies a workload's notes to a new pod, which is the work of the agent's admission webhook. The agent resizes pods in place
-// and leaves the template alone, so a new pod would otherwise start with the template's old size.
+// This file applies a workload's notes to a new pod, which is the work of the agent's admission webhook. A note is an annotation on the
+// workload, in which the agent has stored the size for one container. The agent resizes pods in place and leaves the template alone, so a
+// new pod would otherwise start with the template's old size.
 
 // Containers returns the names of the containers of a workload that have a note.
 func Containers(w *pods.Workload) (containers []string) {
@@ -44,7 +45,9 @@ func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.
 	isInjected := pods.FindContainer(&w.Template.Spec, container.Name) == nil
 	admitted := incoming
 	for _, r := range pods.Resources {
+		// The pod arrives with another amount than the workload's template has.
 		isOfOtherTemplate := incoming[r].MovedTo(template[r]) != incoming[r]
+		// In each case without a statement, the pod keeps the amount with which it arrives.
 		switch least := n.LeastMemory(); {
 		case incoming[r].Request == 0 && template[r].Request > 0: // Another webhook has removed the request.
 		case r == pods.Memory && isOfOtherTemplate && incoming[r].Capacity() < least.Capacity():
@@ -66,8 +69,9 @@ func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.
 	return admitted.ApplyTo(container.Resources)
 }
 
-// AdmitPod gives the noted sizes to the containers of a new pod, and to the init containers that follow the main container (see Followers).
-// A container whose name is in instead gets that size in place of the noted one.
+// AdmitPod gives the noted sizes to the containers of a new pod. A container whose name is a key of the map instead gets the size from
+// there. An init container that is declared with the main container's size follows it, that is, gets the same new size. Otherwise its
+// request would keep the pod's total from falling.
 func AdmitPod(w *pods.Workload, pod *corev1.Pod, instead map[string]pods.Size, now time.Time) {
 	if kube.IsSizedByVPA(pod.Annotations) {
 		return // A VerticalPodAutoscaler has taken over, and would evict a pod of another size.
@@ -90,7 +94,9 @@ func admitInit(w *pods.Workload, pod *corev1.Pod, main *corev1.Container, admitt
 	declared := w.FollowersOf(main.Name, pod)
 	for i := range pod.Spec.InitContainers {
 		init := &pod.Spec.InitContainers[i]
-		follows := pods.FollowsIn(init.Resources, main.Resources) // Another webhook may have changed either.
+		// An init container follows in a resource only if it has the main container's amount both as declared and in this pod, because
+		// another webhook may have changed either container. Only the resources that the note changes are copied.
+		follows := pods.FollowsIn(init.Resources, main.Resources)
 		var changed []string
 		for _, r := range []pods.Resource{pods.CPU, pods.Memory} {
 			isFollower := follows[r] && declared[init.Name][r]

@@ -12,7 +12,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file has the sizes that have failed, so that the agent does not try them again and again. A size can fail in these ways:
+// The note, the agent's annotation on a workload, stores the size that new pods get (the noted size). This file has the part of the note
+// that records the sizes that have failed, so that the agent does not try them again and again. A size can fail in these ways:
 //
 //   - A new pod is refused or finds no node (StartFailure).
 //   - A kubelet refuses a resize in place (ResizeFailure), or has no room for it at the moment (WhyNoRoom).
@@ -20,6 +21,7 @@ import (
 
 // These say how long the agent waits before it tries a failed size again.
 const (
+	// RetrySize is the usual delay.
 	RetrySize = time.Hour
 	// RetryRollout is long because each attempt restarts pods.
 	RetryRollout = 24 * time.Hour
@@ -75,7 +77,8 @@ func (n Note) Failure() *kube.Failure { return cmp.Or(n.StartFailure(), n.Resize
 
 // Describe says what has failed, and when it is tried again.
 func (n Note) Describe(failure *kube.Failure) string {
-	if len(failure.Nodes) > 0 && n.IsAheadOfPods() { // New pods still get the size, so nothing was restored.
+	// Only running pods were refused the size. New pods still get it, so the message must not say that a size was restored.
+	if len(failure.Nodes) > 0 && n.IsAheadOfPods() {
 		return fmt.Sprintf("%s, and is not asked again until %s", failure.Reason, failure.Until.UTC().Format(time.RFC3339))
 	}
 	return describeFailure(n.Size(), failure)
@@ -89,7 +92,7 @@ func describeFailure(restored pods.Size, failure *kube.Failure) string {
 	return fmt.Sprintf("restored %s, as %s; %s is not tried again until %s", restored, failure.Reason, pods.SizeOf(failure.Size), until)
 }
 
-// Attempt is a change of one resource that the planner wants to make, either in a running pod or in the size of new pods.
+// Attempt is a change of one resource that the agent wants to make, either in a running pod or in the size of new pods.
 type Attempt struct {
 	Resource        pods.Resource
 	From, To        pods.Amount
@@ -97,7 +100,7 @@ type Attempt struct {
 
 	// The remaining fields are set for a resize in place, and empty for the size of new pods.
 	Node         string
-	AwaitsRepair bool // the pod's last memory limit may not have reached its cgroup
+	AwaitsRepair bool // the pod's cgroup may still have the memory limit from before its last resize
 }
 
 // FindFailure returns the recent failure that a change would repeat, or nil.
@@ -113,9 +116,10 @@ func (n Note) FindFailure(a Attempt) *kube.Failure {
 // avoidsFailure reports whether an attempt may be made in spite of a failure. In general, it may if its request does not go as far as the
 // one that failed: after a failed raise from 1Gi to 4Gi, 2Gi may be tried.
 func (n Note) avoidsFailure(failure *kube.Failure, a Attempt) bool {
+	// restored is the amount to which the agent has gone back after the failure.
 	failed, restored := pods.SizeOf(failure.Size)[a.Resource], n.Size()[a.Resource]
 	if failure.IsOn(a.Node) {
-		restored = a.From // Other nodes may have granted the noted size.
+		restored = a.From // The failure was on this pod's node. The noted size may be larger, if other nodes have granted it.
 	}
 	// The direction is 1 if a raise of the request has failed, -1 if a scale-down has, and 0 if the request was the same.
 	direction := cmp.Compare(failed.Request, restored.Request)
@@ -186,6 +190,7 @@ func (n Note) Fallbacks() []pods.Size {
 	if rollback := n.data.Rollback; rollback != nil {
 		return []pods.Size{pods.SizeOf(*cmp.Or(n.data.Previous, &rollback.Resources))}
 	}
+	// The agent has evicted a pod that could not get the noted size in place, and the replacement has no node yet.
 	isMoving := n.IsAheadOfPods() && n.UnfinishedEviction() != nil
 	if n.Size() == n.Template() && !isMoving {
 		return nil // The agent has neither chosen the size nor evicted a pod, so it has nothing to take back.
@@ -200,7 +205,8 @@ func (n Note) Fallbacks() []pods.Size {
 type CannotStart struct {
 	Failed, Fallback pods.Size
 	Reason           string
-	// FoundNoNode is false if the pod was refused. For SeemedToFit, see kube.Failure.
+	// FoundNoNode says that the pod was unschedulable, and is false if the API server refused it. SeemedToFit says that the agent saw a
+	// node with room all the same, so the scheduler had a reason that the agent cannot see.
 	FoundNoNode, SeemedToFit bool
 }
 
@@ -221,6 +227,7 @@ func (n Note) RecordCannotStart(c CannotStart) Note {
 	if previous, _ := n.Previous(); c.Fallback.IsBelow(previous) {
 		d.Previous = nil // The previous size is larger than the fallback, so only the template is left to fall back to.
 	}
+	// If the agent had written the failed size into the pod template, Rollback has the template's earlier resources, which come back.
 	if d.Rollback != nil {
 		d.Template, d.Failure.Until = pods.CPUAndMemory(d.Rollback.Resources), metav1.NewTime(n.now.Add(RetryRollout))
 		d.Rollback = nil
@@ -243,7 +250,8 @@ func (n Note) RecordRolloutAllowed() Note {
 	return n
 }
 
-// readResizeFailure moves a failed resize to its own field. Notes of formats up to 24 have one field for both kinds of failure.
+// readResizeFailure moves a failed resize to its own field. Older annotations (formats up to 24) have one field for both kinds of failure,
+// and only a failed resize lists nodes.
 func (n Note) readResizeFailure() Note {
 	if failure := n.data.Failure; failure != nil && len(failure.Nodes) > 0 {
 		n.data.Failure, n.data.ResizeFailure = nil, failure
@@ -251,7 +259,8 @@ func (n Note) readResizeFailure() Note {
 	return n
 }
 
-// readDenial turns the Denial of a note of formats up to 24 into a failure. New pods keep what they got in place of the refused size.
+// readDenial converts the field Denial of older annotations (formats up to 24) into a StartFailure. A Denial has a size with which new pods
+// were refused, and the size that they got instead, which they keep getting.
 func (n Note) readDenial() Note {
 	denial := n.data.Denial
 	n.data.Denial = nil

@@ -18,15 +18,15 @@ import (
 // FieldChange records the agent's last change of a field in an operator's custom resource, such as the resources of a database cluster. The
 // agent needs it to revert a size with which pods cannot start, and to notice when another program undoes the change.
 //
-// Several services may share the field, so the record is not part of a Note. It is an annotation of its own, which is written together with
-// the field. A record is never changed, only replaced.
+// The field may set the size of several containers, so the record is not part of a Note, which is about one container. It is an annotation
+// of its own, which is written together with the field. A record is never changed, only replaced.
 type FieldChange struct {
-	Field    string                      `json:"field"`
+	Field    string                      `json:"field"` // the field's path
 	From     corev1.ResourceRequirements `json:"from,omitzero"`
 	To       corev1.ResourceRequirements `json:"to,omitzero"`
-	Replicas string                      `json:"replicas,omitempty"`
+	Replicas string                      `json:"replicas,omitempty"` // describes the change if the field is a number of replicas
 	Time     metav1.Time                 `json:"time"`
-	Failure  *kube.Failure               `json:"failure,omitempty"`
+	Failure  *kube.Failure               `json:"failure,omitempty"` // set if the change is a revert: the size that has failed
 }
 
 // FieldAnnotation returns the name of the annotation that holds a field's FieldChange. It uses a hash, because the field's path is too long
@@ -39,8 +39,10 @@ func FieldAnnotation(field *operator.Field) string {
 // ReadFieldChange returns the last recorded change of a field, or nil if there is no well-formed record.
 func ReadFieldChange(o *pods.Operated, field *operator.Field) *FieldChange {
 	annotation := FieldAnnotation(field)
+	// If an annotation on the resource would restart its pods, the agent keeps the record in memory (Remembered) instead.
 	text := []byte(cmp.Or(o.Remembered[annotation], field.Object.GetAnnotations()[annotation]))
-	// Whoever owns the resource can write the annotation, so its quantities are checked before they are parsed.
+	// Whoever owns the resource can write the annotation, and a quantity with a huge exponent is very slow to compute with. So the first
+	// decoding only checks the quantities.
 	var checked struct {
 		From, To kube.CheckedResources
 		Failure  struct{ Size kube.CheckedResources }
@@ -78,6 +80,8 @@ func (c FieldChange) MayTry(size pods.Size, now time.Time) bool {
 		return true
 	}
 	failed := pods.SizeOf(c.Failure.Size)
+	// c.To is the size that the revert has restored. After a failed scale-up only smaller sizes may be tried, and after a failed scale-down
+	// only larger ones.
 	if failed.IsAbove(pods.SizeOf(c.To)) {
 		return failed.IsAbove(size)
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// A move is an eviction by the agent, usually of a pod whose node has no room for a raise. The pod that the controller creates in its place
-// is its successor. The note records the moves of the last day, to limit how often pods are evicted, and to keep room for a successor until
-// it has a node.
+// A move is an eviction by the agent, usually of a pod whose node has no room for a scale-up. The pod that the controller creates in its
+// place is its successor. The note, which is the agent's annotation on the workload, records the moves of the last day, to limit how often
+// pods are evicted, and to keep room for a successor until it has a node.
 
 const (
 	// movesPerReplica is how many moves a workload may have per replica and hour, so that no fault of the cluster makes a pod move for
@@ -46,7 +46,7 @@ func (n Note) Moves() Moves { return Moves{n.data.Moves, n.now} }
 
 // Eviction describes a pod that is about to be evicted from its node.
 type Eviction struct {
-	kube.Leaving
+	kube.Leaving // the pod, its node, and the node that is expected to take its successor
 
 	// Size is the pod's size. A successor that finds no node falls back to this size, which is known to fit on the pod's old node.
 	Size      pods.Size
@@ -63,6 +63,7 @@ func (n Note) RecordEviction(e Eviction) Note {
 	if e.LacksRoom {
 		move.Node = e.From
 	}
+	// New pods get a size that the running pods could not get in place. The evicted pod's size becomes their fallback.
 	if n.IsAheadOfPods() && e.Size != n.Size() {
 		n.data.Previous = new(e.Size.Requirements())
 	}
@@ -111,7 +112,7 @@ func (n Note) RecordReplicas(set *pods.Set) Note {
 		// The successor in a StatefulSet has the same name. That is safer than a count, as other replicas may have gone meanwhile.
 		n.data.Leaving = nil
 	case slices.ContainsFunc(set.Replicas, mayBeSuccessor):
-		// A new pod still waits for a node. The count below would mislead, as a pod from a scale-out may have got a node first.
+	// As many pods have a node as before the eviction, or as the workload wants if it has been scaled in since.
 	case set.CountPlaced() >= min(leaving.Placed, int(set.Workload.Replicas)):
 		n.data.Leaving = nil
 	}
@@ -130,7 +131,7 @@ func (m Moves) within(window time.Duration) []kube.Move {
 	return slices.DeleteFunc(slices.Clone(m.all), func(move kube.Move) bool { return m.now.Sub(move.Time.Time) > window })
 }
 
-// CountWithin returns how many pods were evicted from a full node within a time before now.
+// CountWithin returns how many pods were evicted from a full node within the last window. Only those moves have a Node.
 func (m Moves) CountWithin(window time.Duration) int {
 	return len(slices.DeleteFunc(m.within(window), func(move kube.Move) bool { return move.Node == "" }))
 }

@@ -40,9 +40,9 @@ const maxEarlierSizes = 3
 
 // Note is the note of one container of a workload, as it applies at the time when it was read.
 type Note struct {
-	data       kube.Note
-	goal       Goal
-	storedGoal Goal
+	data       kube.Note  // the content with all changes since it was read, apart from the goal
+	goal       Goal       // the size that all pods should reach
+	storedGoal Goal       // the goal as it was read
 	stored     *kube.Note // as it was read; nil if the workload has none
 	now        time.Time
 }
@@ -54,6 +54,7 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 	if n.stored != nil {
 		n.data, n.goal = *n.stored, readGoal(n.stored)
 		n.storedGoal = n.goal
+		// Older annotations have this flag to say that the noted memory is also the minimum (see LeastMemory).
 		if n.data.MemoryBinds {
 			n = n.RecordLeastMemory(n.Size()[pods.Memory])
 		}
@@ -70,6 +71,7 @@ func Read(w *pods.Workload, container string, now time.Time) Note {
 	if template == n.Template() {
 		return n
 	}
+	// The template has been edited since the note was written. For each resource that the edit has changed, the template wins.
 	holds := n.stored.HoldsFor(declared.Resources)
 	for _, r := range pods.Resources {
 		if !holds[r] {
@@ -88,7 +90,8 @@ func (n Note) resetResource(r pods.Resource, declared pods.Amount) Note {
 		}
 		return new(pods.SizeOf(*stored).With(r, declared).Requirements())
 	}
-	// Pods that are still created from the earlier template keep the raise that the agent has made.
+	// During the rollout of the edit, pods may still be created from the earlier template. If the agent had raised the memory, those pods
+	// keep that raise as a minimum.
 	if r == pods.Memory && n.Size()[r].Exceeds(n.Template()[r]) {
 		n = n.RecordLeastMemory(n.Size()[r])
 	} else if r == pods.Memory && !n.IsEdited(r) {
@@ -137,6 +140,7 @@ func (n Note) NeedsWrite() bool {
 // IsEmpty reports whether the note has no effect: new pods get the template's size, no change is in progress, and there is no recent
 // failure or eviction to remember.
 func (n Note) IsEmpty() bool {
+	// The first case lists what affects the size of new pods, the second the changes in progress, and the last the failures and evictions.
 	d := n.withoutExpired()
 	switch {
 	case n.Size() != n.Template(), d.Origin != nil, len(d.OwnInit) > 0, n.LeastMemory() != pods.Amount{}:
@@ -165,12 +169,13 @@ func (n Note) withoutExpired() kube.Note {
 // with the same size.
 type Followers struct {
 	IsMain bool               // only the main container has followers
-	Own    map[string][2]bool // init containers that have that size only by coincidence; see kube.Note.OwnInit
+	Own    map[string][2]bool // by name and resource, the init containers that have that size only by coincidence
 }
 
 // ToStore returns the content of the annotation.
 func (n Note) ToStore(followers Followers) *kube.Note {
 	d := n.withoutExpired()
+	// Lowering and Temporary are the fields in which older annotations have the goal, so they are cleared.
 	d.Goal, d.Lowering, d.Temporary = n.goal.encode(), [2]int64{}, false
 	d.Main, d.OwnInit, d.Time.Time = followers.IsMain, followers.Own, cmp.Or(d.Time.Time, n.now)
 	return &d
@@ -261,12 +266,14 @@ func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	previous, hasPrevious := n.Previous()
 	switch {
 	case n.IsRollingOut(): // The fallback stays the size that ran before the rollout.
+	// The replaced size is not known to run, so the earlier fallback stays. It must not be larger than the new size.
 	case n.IsAheadOfPods() && hasPrevious, !hasRun && hasPrevious:
 		n.data.Previous = new(previous.AtMost(size).Requirements())
 	default:
 		n.data.Previous = new(before.Requirements())
 	}
 	for _, r := range pods.Resources {
+		// A new amount from the agent supersedes an edit of the template.
 		n.data.Edited[r] = n.data.Edited[r] && size[r] == before[r]
 	}
 	if size[pods.Memory] != before[pods.Memory] { // The new size applies to the pods of all templates, so none needs a separate minimum.
@@ -378,9 +385,11 @@ func (n Note) RecordRolledOut() Note {
 	return n
 }
 
-// RecordField records that the agent changes the size in a field of a custom resource. If that raises the memory, the size stays in the
-// note too. Otherwise a revert of the field, as by a sync from Git, would give new pods the size at which they were OOM-killed.
+// RecordField records that the agent changes the size in a field of an operator's custom resource, from which the operator makes the pod
+// template. If that raises the memory, the size stays in the note too. Otherwise a revert of the field, as by a sync from Git, would give
+// new pods the size at which they were OOM-killed.
 func (n Note) RecordField(from, to pods.Size) Note {
+	// The origin is the size that the field had before the agent first raised it.
 	origin, size := *cmp.Or(n.data.Origin, &n.data.Template), n.Size()
 	if !n.IsStored() || !to[pods.Memory].Exceeds(pods.SizeOf(origin)[pods.Memory]) {
 		return n.resetForTemplate(to, to)
@@ -408,6 +417,7 @@ func (n Note) resetForTemplate(size, template pods.Size) Note {
 		TemporaryFailure: d.TemporaryFailure, FixedCPU: d.FixedCPU, Moves: d.Moves, Leaving: d.Leaving,
 	}
 	for _, r := range pods.Resources {
+		// The running pods are still from the earlier template, just as after an edit by a person.
 		n.data.Edited[r] = size[r] == template[r]
 	}
 	n.goal.Size, n.goal.NeedsRestart = size, false

@@ -13,12 +13,15 @@ import (
 
 // InPool returns a copy of a DaemonSet that stands for the pods in one node pool.
 //
-// The pods of a DaemonSet may be split by node pool, and each pool then has its own size and its own note. In the copy, the pool's notes
-// have the ordinary annotation names, so that no other code has to know of pools. Without a split, the notes apply to all pods.
+// The pods of a DaemonSet may be split by node pool, and each pool then has its own size and its own note, the annotation in which the
+// agent stores the size for a container in new pods. The name of that annotation is a prefix, which tells the pool, and the container's
+// name. In the copy, the pool's notes have the ordinary annotation names, so that no other code has to know of pools. Without a split, the
+// notes apply to all pods.
 //
 // After the split has changed, the workload still has the notes of the earlier split. Those are merged into one note per container, which
 // takes the place of each note that is missing. The next write of a note stores the result.
 func InPool(w *pods.Workload, split kube.Split, pool string, now time.Time) *pods.Workload {
+	// prefixes are those of the notes that belong to the present split.
 	prefixes := []string{kube.NotePrefix}
 	view := *w
 	view.Pool = pods.Pool{Name: pool, Split: split, NoteChanges: map[string]*string{}}
@@ -28,6 +31,7 @@ func InPool(w *pods.Workload, split kube.Split, pool string, now time.Time) *pod
 			prefixes = append(prefixes, split.NotePrefixOf(other))
 		}
 	}
+	// Find the notes with any other prefix. NoteChanges collects the changes for the next write, where nil removes an annotation.
 	obsolete := map[string][]string{} // the annotations of an earlier split, by container
 	for _, annotation := range slices.Sorted(maps.Keys(w.Annotations)) {
 		if container, ok := kube.CutNote(annotation); ok && !slices.Contains(prefixes, strings.TrimSuffix(annotation, container)) {
@@ -35,6 +39,7 @@ func InPool(w *pods.Workload, split kube.Split, pool string, now time.Time) *pod
 		}
 	}
 	view.Annotations = maps.Clone(w.Annotations)
+	// Put the merged note wherever the present split has no note yet.
 	for container, annotations := range obsolete {
 		merged := mergeNotes(w, container, annotations, now)
 		delete(view.Annotations, kube.NotePrefix+container)
@@ -44,6 +49,7 @@ func InPool(w *pods.Workload, split kube.Split, pool string, now time.Time) *pod
 			}
 		}
 	}
+	// Copy the notes of the wanted pool to the ordinary names.
 	poolPrefix := view.Pool.NotePrefix()
 	for annotation, text := range maps.Clone(view.Annotations) {
 		if container, ok := strings.CutPrefix(annotation, poolPrefix); ok {
@@ -75,7 +81,8 @@ func mergeNotes(w *pods.Workload, container string, annotations []string, now ti
 			}
 		}
 		n.data.Size, n.data.Main = size.Requirements(), n.data.Main || other.data.Main
-		// Remember the pool's size as the agent's, so that its pods go back to the template if sizing is turned off.
+		// Earlier lists the sizes that the agent has given to pods. With the pool's size in it, the agent recognizes the pool's pods as
+		// sized by itself, and puts them back to the template's size if sizing is turned off.
 		n.data.Earlier = append(n.data.Earlier, other.data.Size)
 		if other.ChangeTime().After(n.ChangeTime()) {
 			n.data.Time = other.data.Time

@@ -16,7 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model/sentence"
 )
 
-// This file defines what the planner returns to the agent: an Action, and the kinds of Write that an action can ask the agent to make.
+// This file defines what the planner returns to the agent: an Action, and the kinds of Write that an action can ask the agent to make. The
+// planner only decides. In each step the agent asks it for one action, executes that action, and asks again after the action's delay.
 
 // These are the delays before the next step.
 const (
@@ -51,7 +52,7 @@ const (
 	Recorded         Event = "Recorded" // The writes change no size or are routine, so they are only logged.
 	GaveWay          Event = "GaveWay"
 	Moved            Event = "Moved"
-	NodeFull         Event = "NodeFull" // the reason for a Decision.Notice
+	NodeFull         Event = "NodeFull" // Nothing is written. It tells people that a full node holds up a change.
 	Nudged           Event = "Nudged"
 	Replaced         Event = "Replaced"
 	Restored         Event = "Restored"
@@ -82,7 +83,7 @@ type Step struct {
 	Event    Event
 	MovedPod string // the pod that the writes evict for want of room
 
-	mayBeNudged bool              // the writes raise a memory limit that may need a nudge to take effect; see repair.go
+	mayBeNudged bool              // a raised memory limit may need a nudge (a few more KiB) to reach the cgroup
 	isQuiet     bool              // the writes change nothing that a person would notice
 	isRescue    bool              // the writes give memory to a pod that was OOM-killed
 	isSizingOff bool              // the writes give a pod its template's size again, as its sizing is turned off
@@ -94,7 +95,7 @@ type Step struct {
 type Obstacle struct {
 	Constraint string // the name of what limits the change, such as "LimitRange small"
 	Cause      error  // the error, if the action refuses because something could not be read
-	Delegated  bool   // another agent applies the change; see agent.Error
+	Delegated  bool   // another agent applies the change, so the refusal is not reported to the server
 
 	budget    *room.Budget // the node's capacity or the quota that is exhausted, or nil
 	cut       *cut         // which resource the constraint has cut, or nil
@@ -126,7 +127,8 @@ func (a *Action) reason() string { return cmp.Or(a, &Action{}).Reason }
 
 func (a *Action) isRefusal() bool { return a != nil && a.Outcome == Refuse }
 
-// onlyReverts reports whether the writes restore an earlier size or take back lent CPU. Neither needs a recommendation.
+// onlyReverts reports whether the writes restore an earlier size, or take back CPU that a pod was given only for its start or for a surge
+// of load. Neither needs a recommendation.
 func (a *Action) onlyReverts() bool {
 	return a.Event == Restored || a.Event == GaveWay || a.Event == EndedBoost
 }
@@ -173,7 +175,7 @@ type ResizePod struct {
 type EvictPod struct {
 	Pod *corev1.Pod
 
-	recorded *note.Note // the note in which this eviction is recorded; nil for a pod without a node
+	recorded *note.Note // the agent's annotation with this eviction recorded in it; nil for a pod without a node
 }
 
 // ProbeEviction consists of two dry runs: the eviction of Pod, and the creation of its successor (the pod that replaces it), in which
@@ -254,8 +256,8 @@ func (SetReplicas) ID() string { return "replicas" }
 // ID implements Write.
 func (w PatchField) ID() string { return "patch " + w.Annotation }
 
-// refuseForConstraint returns a refusal with the name of a constraint, such as "LimitRange small". The commands status and list show that
-// name.
+// refuseForConstraint returns a refusal with the name of a constraint, such as "LimitRange small". Tidemark's commands "status" and "list"
+// show that name.
 func refuseForConstraint(name, format string, args ...any) *Action {
 	action := refuse(format, args...)
 	action.Constraint = name

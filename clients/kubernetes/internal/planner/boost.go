@@ -16,7 +16,7 @@ import (
 // example 2 cores instead of 500m while a JVM warms up. The webhook adds it (webhook.go) and records it in an annotation of the pod. Once
 // the pod has started, the agent takes the boost back with a resize in place.
 type booster struct {
-	*facts
+	*facts // what is known about the service, which is one container of a workload
 
 	placement *placement
 }
@@ -25,8 +25,9 @@ type booster struct {
 func (b *booster) mayBoost(pod *replica) bool {
 	w := b.Workload
 	switch {
-	case IsHeld(b.Recommendation): // A boost ends with a resize, and a hold forbids changes.
+	case IsHeld(b.Recommendation): // The server holds back all changes, and ending a boost would be one.
 		return false
+	// The pod has no request to return to, belongs to a Job, is not the agent's to change, or is sized by a VerticalPodAutoscaler.
 	case pod.CPU.Request == 0, w.Kind == pods.CronJob, w.CheckOwnership() != nil, b.requireConstraints().Vertical != nil:
 		return false
 	case kube.HasPodLevelResources(&pod.Spec):
@@ -35,8 +36,12 @@ func (b *booster) mayBoost(pod *replica) bool {
 		return false
 	case pods.RestartsFor(pod.Container, pods.CPU):
 		return false
-	case b.isMovingForCPU(): // The server lends CPU only to pods that can give it back.
+	// The pod replaces one that was evicted to get more CPU. The server recommends such CPU only for pods that can give it back, so the
+	// checks below are not needed.
+	case b.isMovingForCPU():
 		return true
+	// The pod may get exclusive cores, which a kubelet does not resize. Or the note (the agent's annotation on the workload) records that a
+	// kubelet has recently refused to change extra CPU.
 	case b.hasWholeCores(), b.note.ExtraCPUFailure() != nil:
 		return false
 	case pod.IsGuaranteed() && b.mayRunOnFixedCPU(pod): // The pod might keep the boost for its whole life.
@@ -46,6 +51,7 @@ func (b *booster) mayBoost(pod *replica) bool {
 	case w.Operated != nil && w.Resource() == nil: // The custom resource cannot be read, so the operator's reaction to a resize is unknown.
 		return false
 	default:
+		// Some operators restart a pod whose resize the kubelet does not make at once.
 		return !b.Workload.RestartsStuckResizes()
 	}
 }
@@ -95,14 +101,16 @@ func (b *booster) endBoost() *Action {
 		if pod.Boost == nil {
 			return nil
 		}
+		// The kubelet has refused to end the boost, and is not asked again until the recorded time.
 		if pod.IsBoostKept {
 			until, _ := kube.BoostKeptUntil(pod.Annotations)
 			b.revisitAfter(until.Sub(b.now))
 			return nil
 		}
 		end, why := pod.boostEnd()
-		remaining := pod.Size[pods.CPU]
+		remaining := pod.Size[pods.CPU] // pod.Size leaves the boost out, while pod.CPU includes it.
 		switch {
+		// The pod's predecessor was evicted to get this CPU, so the pod may wait a while for a node that has it.
 		case pod.FindsNoRoom() && pod.Boost.IsForMove && !b.placement.isStuckPending(pod, time.Time{}):
 			return nil
 		case pod.FindsNoRoom():
@@ -131,8 +139,9 @@ func (b *booster) endBoost() *Action {
 
 // recordBoosts annotates the first boosted pod whose kubelet has applied or refused a resize of its CPU.
 //
-// It has to run before withdrawBlockedResizes. Once a refused resize is withdrawn, only the annotation tells that the pod's CPU is still a
-// boost, and not its size. If the API server rejects the annotation, the pod is skipped, so that no resize is held up.
+// It has to run before withdrawBlockedResizes, which sets a pod's spec back to what its kubelet has granted. Once a refused resize is
+// withdrawn, only the annotation tells that the pod's CPU is still a boost, and not its size. If the API server rejects the annotation, the
+// pod is skipped, so that no resize is held up.
 func (b *booster) recordBoosts() *Action {
 	for _, pod := range b.pods {
 		if action := pod.recordBoost(b.now); action != nil && action.Rejection(b.Rejections) == nil {
@@ -152,13 +161,14 @@ func (r *replica) recordBoost(now time.Time) *Action {
 	switch {
 	case r.CPU == boosted: // The pod's spec still has the boost.
 		return nil
-	case r.GrantedCPU() != boosted:
+	case r.GrantedCPU() != boosted: // The kubelet has ended the boost.
 		removal := AnnotatePod{Pod: r.Pod, Name: kube.BoostPrefix + r.Container.Name}
 		return write(Recorded, NextStepDelay, "recorded that the startup boost of the pod "+r.Name+" is over", removal)
 	case r.ResizeObstacle() == nil: // The kubelet has not answered yet.
 		return nil
 	}
 	delay := r.boostRetryDelay()
+	// The refusal is recorded already. Write it again only if the recorded time has passed and a new delay begins.
 	if until, isRecorded := kube.BoostKeptUntil(r.Annotations); isRecorded && (delay == 0 || until.After(now)) {
 		return nil
 	}

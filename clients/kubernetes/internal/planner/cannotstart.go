@@ -47,10 +47,10 @@ type starter struct {
 	templateChanger *templateChanger
 }
 
-// clearResolvedFailure returns the note without a failure whose cause is gone, so that the failed size can be tried again:
-//
-//   - A resize has failed with a message that names sizeAnnotation, and a person has removed that annotation since.
-//   - A pod has found no node, and a node has room by now. A snapshot from the caches has no nodes, so it never clears this failure.
+// clearResolvedFailure returns the note without a failure whose cause is gone, so that the failed size can be tried again. There are two
+// such cases. In the first, the agent has refused a rollout with a message that names sizeAnnotation (the size that it last wrote into the
+// template), and a person has allowed the rollout by removing that annotation. In the second, a pod has found no node, and a node has room
+// by now. A snapshot from the agent's caches has no nodes, so it never clears that failure.
 func (s *starter) clearResolvedFailure() note.Note {
 	refusal, failure := s.note.ResizeFailure(), s.note.StartFailure()
 	if refusal != nil && strings.Contains(refusal.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
@@ -74,6 +74,7 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 	if s.findPod(wasResizedToIt) != nil {
 		return true
 	}
+	// Take a pod that still lacks the size and may get it, and look for a node that would take its replacement.
 	pod := s.findPod(func(pod *replica) bool {
 		return pod.Granted.IsBelow(failed) && s.checkEarlierRelease(pod, pods.Memory, failed[pods.Memory]) == nil
 	})
@@ -92,6 +93,7 @@ func (s *starter) hasFoundRoom(failure *kube.Failure) bool {
 func (fs *facts) findMissingSince() time.Time {
 	since := fs.History.missingSince
 	switch {
+	// An agent that does not watch the cluster cannot tell for how long a pod has been missing.
 	case !fs.Agent.watches():
 		return time.Time{}
 	case fs.set.LacksPod():
@@ -112,9 +114,11 @@ func (fs *facts) hasPodSince(t time.Time) bool {
 
 // watchMissingPods schedules another step while a pod is missing or Pending. No event tells the agent that this state has lasted too long.
 func (s *starter) watchMissingPods() {
+	// The delays grow with the time that has passed, from a few seconds up to BlockedInterval.
 	if s.set.LacksPod() {
 		s.revisitAfter(min(BlockedInterval, max(2*PollInterval, s.since(s.missingSince)/10)))
 	}
+	// A Pending pod can have its size from the agent only through a note, or through an operator's custom resource.
 	mayBeOurFault := s.note.IsStored() || s.Workload.Operated != nil
 	for _, pod := range s.pods {
 		if mayBeOurFault && pod.FindsNoRoom() {
@@ -142,6 +146,7 @@ func (s *starter) findRefusal() string {
 		return ""
 	case !s.Workload.IsCustom():
 		return "see the events of the " + s.Workload.Kind
+	// The webhook has seen a new pod that the API server then did not create.
 	case s.HasLostPod:
 		return "see the log of its operator"
 	default: // An operator may take minutes to make a pod.
@@ -151,6 +156,9 @@ func (s *starter) findRefusal() string {
 
 // unblockRefusedPods gives new pods an earlier size while they are refused with the noted size. That size was admitted when it was noted,
 // but an admission policy or a quota may have changed since.
+//
+// The fallbacks are the earlier sizes, the latest first and the template's last. If an admission policy refuses the pod, dry runs choose
+// among them. If a quota is full, the first one that is smaller than the noted size is taken.
 func (s *starter) unblockRefusedPods() *Action {
 	fallbacks := s.note.Fallbacks()
 	if len(fallbacks) == 0 || !s.isPodOverdue(s.note.ChangeTime()) {
@@ -168,6 +176,7 @@ func (s *starter) unblockRefusedPods() *Action {
 	if fallbacks[0] == s.note.Size() {
 		fallbacks = fallbacks[len(fallbacks)-1:]
 	}
+	// obstacle is the quota or LimitRange that a new pod would violate by the agent's own calculation. It has a budget if it is a quota.
 	why, obstacle, fallback := s.findRefusal(), s.roomChecker.checkNewPod(s.nextSize()), fallbacks[0]
 	isByPolicy := obstacle == nil
 	if obstacle != nil && obstacle.budget != nil {
@@ -241,9 +250,10 @@ func (s *starter) isRefusedDespiteDryRun() bool {
 	return !since.IsZero() && s.LastNewPod.After(since) && !s.hasPodSince(since)
 }
 
-// hasReclaimedQuota reports whether a quota has refused a pod, and lending is paused in the namespace, so that pods return their lent CPU.
-// That may free enough of the quota, and the controller has yet to try again.
+// hasReclaimedQuota reports whether a quota has refused a pod, and the agent is already taking back the temporary CPU that it has lent to
+// pods in the namespace. That may free enough of the quota, and the controller has yet to try again.
 func (s *starter) hasReclaimedQuota(refusal string) bool {
+	// This made-up loan serves only to ask whether lending is paused in the namespace.
 	loan := room.Loan{Namespace: s.Workload.Namespace, Amount: pods.Amount{Request: 1, Limit: 1}}
 	_, isPaused := s.LoanPauses.FindPausedPlace(loan)
 	return isPaused && strings.Contains(refusal, "exceeded quota")
@@ -257,6 +267,7 @@ func (s *starter) restoreSize(failure note.CannotStart) *Action {
 	if s.note.IsRollingOut() {
 		template, ok := s.templateChanger.restoreTemplate()
 		if !ok {
+			// Anybody who may edit the workload can write a note, so a template is not restored on the note's word alone.
 			return write(Recorded, NextStepDelay, "dropped a rollback from its note that nothing confirms", s.setNote(s.note.RecordRolledOut()))
 		}
 		writes = []Write{template, s.setNote(n)}
@@ -273,12 +284,14 @@ func (s *starter) restoreSize(failure note.CannotStart) *Action {
 // with that size. After a revert, it still shrinks the pods that are Pending with the failed size.
 func (s *starter) revertField() *Action {
 	f, _ := s.findField()
+	// f.last records the agent's last change of the field. If the field no longer has that value, somebody else has changed it since.
 	if f == nil || !f.isAsRecorded() {
 		return nil
 	}
 	if s.since(f.last.Time.Time) > note.RetryRollout {
 		return nil // The size has run for a day, so something else is wrong.
 	}
+	// good is the size to go back to, and bad is the size under suspicion. If the last change was the revert itself, good is its result.
 	good, bad, isReverted := pods.SizeOf(f.last.From), pods.SizeOf(f.last.To), f.last.IsRecentRevert(s.now)
 	if isReverted {
 		good, bad = bad, pods.SizeOf(f.last.Failure.Size)
@@ -316,6 +329,7 @@ func (s *starter) mayBeRefusedBecauseOf(f *sizeField) bool {
 	if s.roomChecker.checkNewPod(to) != nil {
 		return to.IsAbove(from)
 	}
+	// A pod that was created after the change shows that the new size is admitted.
 	wasAdmitted := s.findPod(func(pod *replica) bool { return pod.CreationTimestamp.After(f.last.Time.Time) }) != nil
 	return !wasAdmitted && s.findRefusal() != ""
 }

@@ -5,10 +5,12 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// commitmentReporter tells the other services how this one depends on the free capacity of nodes and quotas.
+// commitmentReporter tells the other services how this service (one container of a workload) depends on room, which is the free capacity on
+// nodes and under quotas.
 //
-// The agent lends CPU to pods for a surge of load or for their start. If another service lacks room for a lasting raise on the same node or
-// under the same quota, it has a claim there, and the loans are returned. See room.LoanPauses.
+// The agent gives pods extra CPU for a surge of load or for their start. Such CPU is a loan. If a service lacks room for a permanent
+// scale-up, it has a claim on that node or quota, and the pods with loans there have to return them. room.LoanPauses matches the claims and
+// loans of all services.
 type commitmentReporter struct {
 	*facts
 
@@ -28,6 +30,7 @@ func (c *commitmentReporter) commitments(history History) room.Commitments {
 		if pod.canReturnCPU() {
 			result.Loans = append(result.Loans, room.LoanOf(pod.Replica, pod.CPU))
 		}
+		// Wanted is the size that the pod gets now, and allowed is the size that it would get if nodes and quotas had room.
 		if !pod.allowed[pods.CPU].Exceeds(pod.Wanted[pods.CPU]) {
 			// No lack of room keeps the pod from more CPU.
 			continue
@@ -36,7 +39,7 @@ func (c *commitmentReporter) commitments(history History) room.Commitments {
 		switch {
 		case obstacle == nil: // Only its kubelet knows that the node is full.
 			result.Claims = append(result.Claims, room.Place{Node: pod.Spec.NodeName})
-		case obstacle.budget != nil:
+		case obstacle.budget != nil: // The budget is the node or the quota that is full.
 			result.Claims = append(result.Claims, obstacle.budget.Place())
 		}
 	}
@@ -48,5 +51,6 @@ func (r *replica) canReturnCPU() bool {
 	if pods.RestartsFor(r.Container, pods.CPU) {
 		return false // That would restart the container.
 	}
+	// LastingCPU is the pod's CPU without the loan. IsBoostKept says that the kubelet has refused to take the loan back.
 	return r.CPU != r.LastingCPU() && !r.IsBoostKept
 }

@@ -11,26 +11,27 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// Decision is the result of Next: the action, and what the agent has to report and to remember.
+// Decision is the result of Next for one service (one container of a workload): the action, and what the agent has to report and to
+// remember. A change is the move to the target of a recommendation from Tidemark's server, and may take many decisions.
 type Decision struct {
 	Action
 
-	// HasActiveChange says that the action is a step or the outcome of an active change: one that has passed the agent's rate limit, and
-	// has had no outcome so far. The other fields of this group are set only then.
+	// HasActiveChange says that the action belongs to an active change: a change that has passed the agent's rate limit, and has been
+	// neither finished nor refused so far. The other fields of this group are set only then.
 	HasActiveChange bool
 	Size            pods.Size // the service's size once the change is over
 	Unapplied       *Action   // the refusal with which the change will end because a constraint has cut it short, or nil
-	NotStarted      bool      // a scale-down waits, and has taken nothing away yet; see agent.Error
+	NotStarted      bool      // a scale-down waits, and has taken nothing away yet
 	Notice          string    // what people should read as an Event, although nothing is written
 	// NeedsServer says that the server has to confirm the recommendation before the writes are made, as it may have been withdrawn.
 	NeedsServer bool
 
-	IsRescueOverdue bool          // the recommendation should skip the rate limit and the delay before its retry
+	IsRescueOverdue bool          // after an OOM kill, the recommendation should skip the rate limit and the delay before its retry
 	Revisit         time.Duration // when to call Next again without an event, whatever becomes of a change
 
 	Outage           string           // why the workload lacks a pod, or a pod is OOM-killed because its resize has not taken effect
-	Problem, Warning string           // what people should know about the service; see diagnosis
-	Commitments      room.Commitments // the CPU that the service has borrowed or lacks, and the room that is kept for it
+	Problem, Warning string           // for people: a problem if a container has less than it needs, a warning for lesser faults
+	Commitments      room.Commitments // the service's temporary CPU, and the capacity that it lacks or has reserved on nodes and quotas
 	History          History          // for the next Snapshot
 
 	// These say what the snapshot lacked for a decision: Constraints, Constraints with HasAllNodes, or the volumes of the named claims. The
@@ -42,7 +43,9 @@ type Decision struct {
 	Questions []dryrun.Question
 }
 
-// conclude turns the action of the first phase that had one into the decision. The action is nil if no phase had anything to do.
+// conclude turns the action that Next has chosen into the decision. The action is nil if there was nothing to do. It is replaced by a wait
+// or a refusal if the agent is paused, or if dry runs have not admitted its sizes. conclude then adds the reports, and what the planner has
+// noticed on the way (p.found).
 func (p *planner) conclude(decided *Action) Decision {
 	d := Decision{Action: *cmp.Or(decided, &Action{Outcome: Done, Delay: Never}), HasActiveChange: p.hasActiveChange}
 	if len(d.Writes) > 0 && !p.mayWrite(&d.Action) {
@@ -61,6 +64,7 @@ func (p *planner) conclude(decided *Action) Decision {
 	if p.hasActiveChange {
 		d.Size, d.Notice = p.resultingSize(), p.explainer.fullNodeNotice(&d.Action)
 		d.NotStarted = d.Outcome == Wait && model.ScalesDown(p.Recommendation) && !p.hasBegunScaleDown()
+		// Memory for an OOM-killed pod and a return to an earlier size must not wait for the server.
 		d.NeedsServer = len(d.Writes) > 0 && !d.isRescue && !d.onlyReverts()
 		if unapplied := p.explainer.explainUnapplied(); unapplied != nil && unapplied.Constraint != "" && d.Outcome != Refuse {
 			d.Unapplied = unapplied

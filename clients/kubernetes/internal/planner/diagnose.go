@@ -13,8 +13,8 @@ import (
 // maxResizeDelay is how long a resize may fail to take effect before the agent reports it.
 const maxResizeDelay = 30 * time.Second
 
-// diagnoser describes what is wrong with the pods of a service, for people to read. It also runs between two changes, when no outcome of a
-// change would report, for example, that a kubelet has not applied a resize or that a pod is missing.
+// diagnoser describes what is wrong with the pods of a service (one container of a workload), for people to read. It also runs between two
+// changes, when no outcome of a change would report, for example, that a kubelet has not applied a resize or that a pod is missing.
 type diagnoser struct {
 	*facts
 
@@ -30,6 +30,9 @@ type diagnosis struct {
 }
 
 // diagnose checks all pods, and keeps the last problem and the last warning that it finds. The outage is the result of describeOutage.
+//
+// A pod has three sizes here: Size is in its spec, Granted is what its kubelet has applied, and Wanted is what the agent is about to give
+// it. The note is the agent's annotation on the workload, with the size for new pods and the sizes that have failed.
 func (d *diagnoser) diagnose(outage string) diagnosis {
 	var problem, warning string
 	report := func(actual, wanted pods.Size, text string) {
@@ -40,13 +43,17 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 		}
 	}
 	isStable := true
+	// isOverdue is called for a pod that has waited for a size since some time. It also marks the service as not stable, and schedules
+	// another check, the later the longer the wait has lasted.
 	isOverdue := func(since time.Time) bool {
 		isStable = false
 		d.revisitAfter(min(RefusedInterval, max(5*PollInterval, d.since(since)/30)))
 		return d.since(since) > maxResizeDelay
 	}
+	// cause is ": " and what last kept the agent from resizing a pod, or "" if nothing has.
 	cause := strings.TrimSuffix(": "+cmp.Or(d.found.obstacle, d.History.obstacle), ": ")
 	for _, pod := range d.pods {
+		// A stale cgroup may still have the memory limit from before a resize, although the pod's status shows the new one.
 		switch cgroup, isStale := d.staleCgroup(pod); {
 		case pod.IsDeferred() && !isStale && pod.Granted[pods.Memory].Limit >= pod.Size[pods.Memory].Limit:
 			// The resize that waits does not raise the memory limit, so the wait causes no OOM kill.
@@ -75,10 +82,11 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 		case d.lacksRaiseDuringRollout(pod) && cause != "":
 			isStable = false
 			warning = fmt.Sprintf("the pod %s was OOM-killed, and lacks its raise during a rollout%s", pod.Name, cause)
-		case pod.IsBoostKept:
+		case pod.IsBoostKept: // The kubelet has refused to take back the extra CPU that the pod got for its start.
 			warning = d.podSizer.awaitStart(pod).Reason
 		case pod.temporaryConstraint != nil && d.temporary.current == d.temporary.target:
-			// The server sees no change left to make, so no outcome would report this.
+			// The pod has got only a part of the extra CPU for a surge of load. The server sees no change left to make, so no result of a
+			// change would report this.
 			warning = fmt.Sprintf("the pod %s lacks a part of the temporary CPU that its service has: %s", pod.Name, pod.temporaryConstraint.Reason)
 		case d.lagsBehind(pod):
 			if isOverdue(pod.CreationTimestamp.Time) {
@@ -93,7 +101,7 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 	if d.note.IsStored() {
 		return diagnosis{cmp.Or(outage, problem), warning, isStable}
 	}
-	// Without a note (the agent's annotation on the workload), new pods have no size from the agent, so an outage is only a warning.
+	// Without a note, new pods have no size from the agent, so an outage is only a warning.
 	return diagnosis{problem, cmp.Or(outage, warning), isStable}
 }
 
@@ -116,7 +124,7 @@ func (d *diagnoser) describeOutage() string {
 	}
 	for _, pod := range d.pods {
 		switch {
-		case d.since(pod.CreationTimestamp.Time) <= maxMissing:
+		case d.since(pod.CreationTimestamp.Time) <= maxMissing: // The pod is too new to count as an outage.
 		case d.starter.isPendingWithRaiseAbove(pod, d.note.Template()):
 			return "it lacks a pod, as " + pod.DescribeNoRoom()
 		case pod.Unschedulable() != nil && d.note.Moves().MayHaveLedTo(pod.Replica, pod.CreationTimestamp.Add(-maxNodeStart)):

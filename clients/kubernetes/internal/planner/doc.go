@@ -2,15 +2,15 @@
 // replicas. It reads neither the cluster nor a clock, and writes nothing: Next turns a Snapshot into one Action, which the agent executes
 // before it asks again. One such round is a step.
 //
-// The planner is level-triggered, like a Kubernetes controller. It does not remember which steps it has taken, but compares what is with
-// what should be, so a release, a rollback or a restart of the agent needs no special handling. An event in the cluster and a new
-// recommendation lead to the same step.
+// The planner is level-triggered, like a Kubernetes controller. It does not remember which steps it has taken, but compares the actual
+// state with the desired state, so a release, a rollback or a restart of the agent needs no special handling. An event in the cluster and a
+// new recommendation lead to the same step.
 //
 // # Words
 //
-//   - The target is the size that the server asks for in a recommendation. A raise is a scale-up, and a rescue is an urgent raise, such
-//     as after an OOM kill.
-//   - A change is active from the moment at which its target passes the agent's rate limit until the change has an outcome.
+//   - The target is the size that Tidemark's server asks for in a recommendation. A raise is a scale-up, and a rescue is an urgent
+//     raise, such as after an OOM kill.
+//   - A change is active from the moment at which its target passes the agent's rate limit until it is finished or refused.
 //   - The goal is the size that all pods of the service should have.
 //   - The note is the agent's annotation on the workload. It stores the goal, the sizes that have failed, and the noted size, which the
 //     agent's admission webhook gives to new pods.

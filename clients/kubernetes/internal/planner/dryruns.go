@@ -16,8 +16,8 @@ import (
 // in place, so the agent would otherwise bypass them.
 //
 // The planner first decides as if every size were admitted. Each size that the action writes then becomes a question, which the agent
-// answers with dry runs before it calls Next again. If an answer admits only a part of the change, that part limits the next decision like
-// any other constraint.
+// answers with dry runs before it asks the planner again by calling Next. All those calls together are one step. If an answer admits only a
+// part of the change, that part limits the next decision like any other constraint.
 //
 // An answer is unknown if the dry run is refused with the present size too, or if the API server has not answered in time.
 
@@ -47,6 +47,7 @@ func (a *AnsweredQuestion) appliesTo(pod *corev1.Pod, container string) bool {
 // forbids reports whether the answer rules out a change of a resource from present to amount. For example, if a raise to 8Gi was asked for
 // and 6Gi was admitted, it forbids a raise beyond 6Gi, but says nothing against a decrease.
 func (a *AnsweredQuestion) forbids(r pods.Resource, present, amount pods.Amount) bool {
+	// isBeyond compares one request or limit. An answer that has admitted all that was wanted forbids nothing.
 	isBeyond := func(wanted, admitted, present, amount int64) bool {
 		if wanted > admitted {
 			return amount > max(admitted, present)
@@ -101,6 +102,7 @@ func (fs *facts) questionFor(action *Action, write Write) (dryrun.Question, bool
 			return q, false // The write only withdraws a resize that the kubelet has not applied.
 		}
 	case SetNote:
+		// The note is the agent's annotation with the size for new pods. Removing it, or going back to an earlier size, needs no dry run.
 		if write.Note == nil || action.Event == Restored {
 			return q, false
 		}
@@ -119,7 +121,7 @@ func (fs *facts) questionFor(action *Action, write Write) (dryrun.Question, bool
 	return q, q.From != q.To
 }
 
-// addQuestionsFor adds the unanswered questions about the writes of an action to the findings.
+// addQuestionsFor records the unanswered questions about the writes of an action, so that the Decision asks the agent for their dry runs.
 func (fs *facts) addQuestionsFor(action *Action) {
 	for _, write := range action.Writes {
 		if q, ok := fs.questionFor(action, write); ok {
@@ -154,8 +156,9 @@ func (fs *facts) checkWritesAdmitted(action *Action) (obstacle *Action) {
 
 // whyNudgeIsRefused returns the API server's words if it would refuse a pod with the few extra KiB of a nudge, and otherwise "".
 //
-// Only the answers about the nudges themselves count, because an answer about a raise ends just below the nudged amount. If the answer is
-// unknown, the nudge is allowed as a part of the raise that it brings into force.
+// A nudge follows a raise of memory, to make the kubelet write the new limit to the pod's cgroup. Only the answers about the nudges
+// themselves count. The answer about the raise admits no more than the raised amount, and so would seem to forbid every nudge. If the
+// answer is unknown, the nudge is allowed as a part of the raise that it brings into force.
 func (fs *facts) whyNudgeIsRefused(action *Action) string {
 	for _, write := range action.Writes {
 		q, _ := fs.questionFor(action, write)
@@ -207,7 +210,7 @@ func (fs *facts) checkSuccessorsAdmitted(r pods.Resource, present, amount pods.A
 //
 // If the answer is unknown, a pod may be lowered, and may return to the largest size that it has had. After an OOM kill, its memory may
 // also rise up to the maximum in Tidemark's policy or, without a maximum, to twice its first limit. The team that owns the workload can
-// cause an unknown answer on purpose, so these bounds are all that it can get past an admission policy.
+// cause an unknown answer on purpose, so these bounds are the most that it can gain by bypassing an admission policy.
 func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.Resource, present, amount pods.Amount) *Action {
 	obstacle, unknown := fs.checkAnswers(pod, container, r, present, amount)
 	if unknown == nil || !amount.Exceeds(present) {
@@ -216,6 +219,7 @@ func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.R
 	replica := pods.NewReplica(pod, container)
 	record := fs.SizeRecordOf(replica)
 	most := record.Largest[r]
+	// The pod has had a recent OOM kill, the server recommends an urgent raise, or the service was killed with this much memory.
 	wasKilled := isShortOfMemory(replica, fs.now) || fs.isRescue() || fs.wasKilledAt(replica.Size[pods.Memory])
 	if r == pods.Memory && wasKilled {
 		afterKill := cmp.Or(fs.Recommendation.GetMaxMemoryBytes(), 2*record.FirstMemory)

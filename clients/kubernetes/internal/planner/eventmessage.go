@@ -33,8 +33,9 @@ func (a *Action) withScaling(from, to int32) *Action {
 	return a
 }
 
-// EventFor returns the action's Event while a recommendation is applied. It returns Recorded, which is only logged, for the steps of a
-// routine change, and for a change of the agent's annotation that nobody would notice.
+// EventFor returns the reason of the Event for an action that applies the recommendation r. It returns Recorded, which is only logged, for
+// a change of the agent's annotation (Noted) that nobody would notice. It also does so for a routine change, which is a small change of a
+// request that follows the usage, unless the action gives memory to an OOM-killed pod (isRescue).
 func (a *Action) EventFor(r *tidemarkv1.Recommendation) Event {
 	if a.Event == Noted && a.isQuiet {
 		return Recorded
@@ -45,23 +46,26 @@ func (a *Action) EventFor(r *tidemarkv1.Recommendation) Event {
 	return a.Event
 }
 
-// Describe returns the message of the action's Event. For a change of size, the message begins with the same sentence that the Sizing
-// object and the server's history show for the change. Other actions have causes that only the agent knows, so their message is their
-// Reason.
+// Describe returns the message of the action's Event. For a change of size, the message begins with the same sentence that Tidemark's
+// custom resource Sizing and the server's history show for the change. Other actions have causes that only the agent knows, so their
+// message is their Reason.
 func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string {
 	changes := slices.Clone(a.changes)
 	for i, change := range changes {
-		// Prefer the recommendation's cause. If the recommendation asks for no change now, its cause may not be the one for this action, so
-		// the cases below go back to the agent's own cause.
+		// change gets the cause that the agent knows by itself. changes[i] gets the recommendation's cause instead, if there is one for a
+		// change in this direction. If the recommendation asks for no change now, its cause may not be the one for this action, so the
+		// cases below go back to the agent's own cause.
 		change.Cause = a.causeWithoutTarget(change)
 		changes[i] = change.Following(r)
 		isKill := changes[i].Cause.GetCode() == reason.KilledForMemory
 		switch {
-		case model.HasChange(r):
+		case model.HasChange(r): // The action applies this recommendation, so its cause is right.
 		case a.isSizingOff:
 			changes[i] = change
 		case a.isRescue && change.Resource == size.Memory && !isKill:
-			changes[i] = change // The recommended raise has another cause than this kill, such as a pin, and is held back.
+			// The action answers an OOM kill. The recommended raise has another cause, such as a size that a person has pinned, and is
+			// held back.
+			changes[i] = change
 		case !a.isRescue && isKill && change.From.Capacity() > r.GetKilledMemoryBytes():
 			changes[i] = change // The recommendation cites a kill at a lower limit than this pod has.
 		}
@@ -72,7 +76,7 @@ func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string
 	return "container " + container + ": " + a.Reason
 }
 
-// causeWithoutTarget returns why a pod is resized although the recommendation asks for no such change, as when a release has created the
+// causeWithoutTarget returns why a pod is resized although the recommendation asks for no such change, as when a rollout has created the
 // pod with the template's size.
 func (a *Action) causeWithoutTarget(change sentence.Change) *tidemarkv1.Reason {
 	if a.isRescue && change.Resource == size.Memory {

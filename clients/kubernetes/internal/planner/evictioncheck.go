@@ -35,8 +35,12 @@ const (
 // The agent cannot know what the scheduler, an autoscaler or a policy engine will do with the successor, so it evicts only where being
 // wrong is harmless. The methods whose names begin with "why" return a reason against the eviction, for people to read, or "" if they have
 // none.
+//
+// A pod serves if it does useful work, if only between its OOM kills. Room is free capacity on a node. The note records each eviction as a
+// move. Tidemark's policy for a container allows one of three levels of disruption, in rising order: none, rolling (one replica at a time
+// while others serve), and restart (even a single replica).
 type evictionChecker struct {
-	*facts
+	*facts // what is known about the container that is being sized, its workload and its pods
 
 	guard       *guard
 	placement   *placement
@@ -70,9 +74,11 @@ func (c *evictionChecker) evict(e eviction) (writes []Write, whyNot string) {
 	}
 	n := c.note.RecordEviction(note.Eviction{Leaving: leaving, Size: pod.Granted, LacksRoom: c.needsOtherNode(e)})
 	if c.successorUsesEarlierTemplate(pod) {
+		// The successor will come from an earlier revision of the template, so the note has to state its memory as a minimum.
 		n = n.RecordLeastMemory(c.successorSize(e)[pods.Memory])
 	}
 	probe := ProbeEviction{Pod: pod.Pod, Container: c.Container, Size: c.successorSize(e), NeedsWebhook: c.needsWebhook(e), Serves: c.serves(e)}
+	// Dry runs come first. The note is written before the eviction, so that an agent which stops in between still knows of it.
 	return slices.Concat([]Write{probe}, c.setNoteIfChanged(n), []Write{EvictPod{Pod: pod.Pod, recorded: &n}}), ""
 }
 
@@ -109,6 +115,7 @@ func (c *evictionChecker) whyNotMakingRoom(e eviction) string {
 	switch {
 	case c.serves(e):
 		return "it still serves, and its rollout replaces it once a node has room"
+	// Others counts the pods that are terminating or lack the container.
 	case c.set.Others > 0:
 		return "another pod is being replaced"
 	case !c.note.IsBeingEvicted(e.pod.Replica) && c.note.Moves().HaveReachedLimit(c.Workload.Replicas):
@@ -255,6 +262,7 @@ func (c *evictionChecker) whyNoSuccessor(e eviction) string {
 
 // gainsTooLittle reports whether a pod that still does useful work between its OOM kills would be restarted for hardly more memory.
 func (c *evictionChecker) gainsTooLittle(e eviction) bool {
+	// If the pod's cgroup still has an earlier limit (isStale), the pod has less than its status says, and a new pod gains more.
 	if _, isStale := c.staleCgroup(e.pod); isStale || e.isHealthy || !c.serves(e) {
 		return false
 	}
@@ -303,6 +311,7 @@ func (c *evictionChecker) hasReplacementFailed(pod *replica) bool {
 	if c.Agent.IsStarting(pod.CreationTimestamp.Time) {
 		return false // The pod may have been created before the webhook was there to give it the noted size.
 	}
+	// Only the evictions count that were made within note.RetrySize, and since the noted size last changed.
 	lately := c.now.Add(-min(note.RetrySize, c.since(c.note.ChangeTime())))
 	mayBeSuccessor := func(other *replica) bool {
 		return other.CreationTimestamp.After(lately) && c.note.Moves().MayHaveLedTo(other.Replica, lately)
@@ -333,6 +342,7 @@ func (c *evictionChecker) isReplacingOtherPod(own *replica) bool {
 		return true
 	}
 	return c.findPod(func(pod *replica) bool {
+		// A pod whose init container keeps being OOM-killed will not start by itself, so there is no use in waiting for it.
 		if pod.HasStarted() || c.findKilledFollower(pod) != nil {
 			return false
 		}
@@ -365,8 +375,8 @@ func (c *evictionChecker) findCertainRoom(e eviction) *corev1.Node {
 	if c.placement.whyUncertain(pod) != "" {
 		return nil
 	}
-	// A ReplicaSet creates the successor while the evicted pod still holds its room. The scheduler would not wait for that room before it
-	// preempts other pods.
+	// The placer predicts what the scheduler would do. A ReplicaSet creates the successor while the evicted pod still holds its room
+	// (overlaps). The scheduler would not wait for that room before it preempts other pods.
 	placer, total := c.placement.requirePlacer(pod), c.successor(pod).TotalSize(size)
 	overlaps := c.Workload.HasReplicaSets()
 	preempts := overlaps && placer.WouldPreemptBesidePod(total)
@@ -382,6 +392,8 @@ func (c *evictionChecker) findCertainRoom(e eviction) *corev1.Node {
 
 // whyNotLeftPending checks an eviction whose successor may find no node. It says what would be lost in that case.
 func (c *evictionChecker) whyNotLeftPending(e eviction) string {
+	// A pod that serves may be evicted without certain room only if an autoscaler can add a node, and the pod is either healthy or has a
+	// policy that asks to move pods which are short of resources.
 	mayWaitForNode := (e.isHealthy || c.Recommendation.GetMovesWhenShort()) && c.placement.canAddNode(e.pod, c.successorSize(e))
 	if c.serves(e) && !mayWaitForNode {
 		return "it still serves, which is better than to wait for a node"
@@ -396,13 +408,13 @@ func (c *evictionChecker) whyPendingHarms(e eviction) string {
 	if why := placer.WhyNotOwnNode(next.TotalSize(pod.Granted)); why != "" && !c.mustMoveForSpread(e) {
 		return why
 	}
-	gets := c.successorSize(e)
+	newSize := c.successorSize(e)
 	// The agent never goes below an amount that somebody has just written into the template.
-	keepsEdit := c.note.IsEdited(pods.Memory) && gets[pods.Memory] == c.note.Template()[pods.Memory]
-	if keepsEdit && gets[pods.Memory].Request > pod.Granted[pods.Memory].Request && !c.placement.canAddNode(pod, gets) {
+	keepsEdit := c.note.IsEdited(pods.Memory) && newSize[pods.Memory] == c.note.Template()[pods.Memory]
+	if keepsEdit && newSize[pods.Memory].Request > pod.Granted[pods.Memory].Request && !c.placement.canAddNode(pod, newSize) {
 		return "its successor would have the memory of its edited template, and could not go back to less"
 	}
-	if placer.WouldPreempt(next.TotalSize(gets)) {
+	if placer.WouldPreempt(next.TotalSize(newSize)) {
 		return "its successor would preempt pods of lower priority"
 	}
 	return ""
@@ -438,6 +450,7 @@ func (c *evictionChecker) whyRefused(pod *replica) string {
 // PodDisruptionBudget are left out.
 func (c *evictionChecker) lastRefusal() string {
 	for _, pod := range c.pods {
+		// whyRefused returns the error's own text unless a PodDisruptionBudget is the cause.
 		if err := c.Rejections[EvictPod{Pod: pod.Pod}.ID()]; err != nil && c.whyRefused(pod) == err.Error() {
 			return err.Error()
 		}

@@ -13,24 +13,25 @@ import (
 )
 
 // facts is what all parts of the planner know about one service (a container of a workload) during one call of Next. loadFacts and the
-// router complete the facts before the first phase runs, and they are read-only from then on. What a phase finds out later goes into the
-// findings, or into the replica that it is about.
+// router, which chooses how a change is made, complete the facts before the first phase runs, and they are read-only from then on. A phase
+// is one part of the decision, such as growing pods or updating the note. What a phase finds out later goes into the findings, or into the
+// replica that it is about.
 type facts struct {
-	*Snapshot
+	*Snapshot // what the agent has read from the cluster, and the recommendation of Tidemark's server
 
 	now  time.Time
-	note note.Note // the agent's annotation on the workload, with the size for new pods
-	set  *pods.Set
+	note note.Note  // the agent's annotation on the workload, with the size for new pods
+	set  *pods.Set  // the workload with its pods
 	pods []*replica // the replicas of the set, in the same order
 
-	// hasActiveChange says that a change has passed the agent's rate limit, that the server still asks for it or has seen it made, and
-	// that it has no outcome yet.
+	// hasActiveChange says that the agent is applying a recommendation's target. The change has passed the agent's rate limit, the server
+	// still asks for it or has seen it made, and the agent has neither finished nor refused it yet.
 	hasActiveChange bool
 
 	current, serverTarget pods.Size  // the recommendation's current size and its target
 	target                pods.Size  // the server's target without the resources that must stay as they are
 	unapplied             *Action    // why the target is less than was recommended
-	replicas              int32      // what the workload should have
+	replicas              int32      // how many replicas the workload should have
 	field                 *sizeField // the field of a custom resource through which the change is made, or nil
 	whyInPlace            string     // why the change is not made through such a field
 
@@ -39,22 +40,23 @@ type facts struct {
 	isBorrowing  bool         // the CPU that is being fitted is only temporary CPU or a startup boost
 
 	keptRoom      []room.KeptRoom // the room on nodes for the pod that replaces an evicted one
-	cachedLedger  *room.Ledger    // see ledger
-	cachedAccount *room.Account   // see account
+	cachedLedger  *room.Ledger    // the result of ledger, once it has been called
+	cachedAccount *room.Account   // the result of account, once it has been called
 
-	missingSince time.Time        // see History
-	awaited      awaitedSuccessor // see History
+	missingSince time.Time        // since when the workload has had fewer pods than it should, or zero
+	awaited      awaitedSuccessor // the last eviction, while the evicted pod's replacement has no node
 
-	found *findings
+	found *findings // what the phases have noticed; conclude copies it into the Decision
 }
 
 // maintainsPods reports whether the agent also acts on the service's pods between changes, for example to replace a pod that keeps being
-// OOM-killed. An agent that is only called to apply recommendations does not, and neither does a dry run.
+// OOM-killed. An agent that is only called to apply recommendations does not, and neither does a dry run. The service must have a
+// recommendation, or have just opted out (IsLeaving), so that the agent undoes its changes.
 func (fs *facts) maintainsPods() bool {
 	return fs.Agent.watches() && !fs.Agent.DryRun && (fs.Recommendation != nil || fs.IsLeaving)
 }
 
-// isChanging reports whether this step may begin a lasting change, that is, whether the active change is more than temporary CPU.
+// isChanging reports whether this step may begin a lasting change: an active change that is more than extra CPU for a surge of load.
 func (fs *facts) isChanging() bool { return fs.hasActiveChange && !fs.temporary.isOnlyChange }
 
 // isResizingInPlace reports whether a lasting change is applied to the pods directly, and not through a custom resource.
@@ -146,6 +148,7 @@ func (fs *facts) sampleNewPod() *replica {
 	if len(fs.pods) > 0 {
 		return fs.successor(fs.pods[0])
 	}
+	// The workload has no pods, and a webhook injects the container, so only its name is known.
 	if fs.set.Declared() == nil {
 		return newReplica(pods.NewReplica(&corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: fs.Container}}}}, fs.Container))
 	}
@@ -200,6 +203,8 @@ func (fs *facts) fieldSize(f *sizeField) pods.Size {
 
 // isOwnRollout reports whether the last change of the template was the agent's, for this container.
 func (fs *facts) isOwnRollout() bool {
+	// own and others are the times of the last change by the agent and by anybody else. sizeAnnotation has the size that the agent last
+	// wrote into the template.
 	own, _, others := fs.Workload.LastChanges("template", sizeAnnotation)
 	declared := fs.set.Declared()
 	if own.Before(others) || declared == nil {

@@ -17,6 +17,10 @@ import (
 //
 // There are three kinds of size to fit: that of a running pod (fitPod), the size for new pods in the note, which is the agent's annotation
 // on the workload (fitNote), and that of a template or a custom resource (fitSuccessors).
+//
+// The check methods return an obstacle, which is an Action that waits or refuses, or nil if nothing stands in the way. Room is free
+// capacity. A pod's successor is the pod that would replace it. A pod's Size is that of its spec, and Granted is what its kubelet has
+// applied.
 type fitter struct {
 	*facts
 
@@ -68,6 +72,7 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, present, want pods.Am
 		if a.Request == a.Limit && want.Request != want.Limit {
 			return false // The pod could become Guaranteed.
 		}
+		// staysEqual is false only if request and limit should be equal, and this amount separates them.
 		staysEqual := a.Request == a.Limit || want.Request != want.Limit
 		if !staysEqual && !hasSeparated && !maySeparate() {
 			return false
@@ -93,6 +98,8 @@ func furthestFitting(from, to pods.Amount, unit int64, fits func(pods.Amount) bo
 	if from == to || fits(to) {
 		return to
 	}
+	// The way is measured on the request, or on the limit if only that changes. at returns the amount after some units of the way, rounded
+	// towards from. A binary search finds the last such amount that fits.
 	distance := math.Abs(float64(cmp.Or(to.Request-from.Request, to.Limit-from.Limit)))
 	at := func(units int) pods.Amount {
 		move := func(from, to int64) int64 {
@@ -110,6 +117,7 @@ func furthestFitting(from, to pods.Amount, unit int64, fits func(pods.Amount) bo
 // fitPod cuts the resize of a running pod. Where replicas compete for room, those that were OOM-killed get their share before the others.
 func (ft *fitter) fitPod(pod *replica, want pods.Size) (pods.Size, *Action) {
 	return ft.fit(pod, pod.Size, want, func(r pods.Resource, amount pods.Amount) *Action {
+		// withNudges adds the few KiB by which the agent may raise a memory limit later, to make the kubelet update the pod's cgroup.
 		raise := room.Raise{Resource: r, From: pod.Size[r], To: ft.withNudges(pod, r, amount)}
 		return cmp.Or(ft.checkAllowed(pod, r, want[r], amount), ft.roomChecker.checkLimitRanges(pod, r, raise.To), ft.checkNotRefused(pod, r, amount),
 			ft.roomChecker.checkRoom(pod, raise))
@@ -137,6 +145,7 @@ func (ft *fitter) fitNote(present, want, asked pods.Size) (pods.Size, *Action) {
 		return ft.note.HasLimitAboveRequest() && !pod.Size[pods.Memory].IsGuaranteed()
 	})
 	return ft.fit(withLimitAlone, present, want, func(r pods.Resource, amount pods.Amount) *Action {
+		// tried is the amount that is compared with the sizes that have failed recently.
 		tried := want[r]
 		// A pod that was OOM-killed gets what its node has room for, even if the wanted size has failed before, and the pod that replaces
 		// it must not have less. So only the amount itself is compared with earlier failures. The exception is a missing replica that has
@@ -164,6 +173,7 @@ func (ft *fitter) fitSuccessors(replicas []*pods.Replica, present, want pods.Siz
 		raise := room.Raise{Resource: r, From: present[r], To: amount}
 		obstacle := cmp.Or(ft.roomChecker.checkLimitRanges(ft.sampleNewPod(), r, amount), ft.roomChecker.checkRoomForAll(replicas, raise),
 			ft.roomChecker.checkSuccessorNodes(r, present, want))
+		// The rollout creates a new pod before it removes an old one, so the quota has to hold one pod more.
 		if ft.Workload.NeedsSurge && amount.Exceeds(present[r]) {
 			obstacle = cmp.Or(obstacle, ft.roomChecker.checkQuotas(replicas, ft.set.CountMissing()+1, raise))
 		}
@@ -179,8 +189,8 @@ func (ft *fitter) fitSuccessors(replicas []*pods.Replica, present, want pods.Siz
 }
 
 // mayRaiseLimitAlone reports whether a pod whose request equals its limit may get a higher limit alone, if its node or quota has no room
-// for a higher request. No kubelet defers such a resize. It overcommits the node, so it is allowed only for lent CPU, and for memory after
-// an OOM kill or in another urgent raise.
+// for a higher request. No kubelet defers such a resize. It overcommits the node, so it is allowed only for CPU that the pod returns after
+// its start or a surge of load, and for memory after an OOM kill or in another urgent raise.
 func (ft *fitter) mayRaiseLimitAlone(pod *replica, r pods.Resource) bool {
 	if pod.IsGuaranteedBut(r) {
 		return false // The API server refuses a resize that changes the QoS class.
@@ -230,6 +240,7 @@ func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, present, amount po
 		return ft.refuseForInit(pod, r)
 	case amount.Limit < present.Limit && ft.Workload.RestartsStuckResizes():
 		return refuseForConstraint(resource.String(), "the operator restarts a pod whose limit the kubelet cannot lower at once")
+	// The amount does not fall below the template's, so an operator has nothing to object to.
 	case !declared.Exceeds(amount):
 		return nil
 	case ft.Workload.Operated != nil && ft.Workload.Operated.Err != nil:
@@ -248,6 +259,7 @@ func (ft *fitter) checkInPlace(pod *replica, r pods.Resource, present, amount po
 func (ft *fitter) refuseForInit(pod *replica, r pods.Resource) *Action {
 	name, largest, following := "", int64(0), ft.followersIn(pod)
 	for _, init := range pod.Spec.InitContainers {
+		// Skip the init containers that get the main container's size and so fall with it, and the sidecars.
 		if following[init.Name][r] || pods.FindContainer(&pod.Spec, init.Name) != nil {
 			continue
 		}
@@ -270,6 +282,7 @@ func (ft *fitter) operatorDryRuns(from, to pods.Size) (operatorDryRuns []Write) 
 		lowered := ft.fieldSize(f)
 		if to[r].Request < min(from[r].Request, lowered[r].Request) {
 			lowered[r] = to[r]
+			// The first operation of the patch, which makes it fail if the resource has changed since it was read, is left out.
 			operatorDryRuns = append(operatorDryRuns, ProbeField{f.Field, f.SetResources(lowered.Requirements())[1:], r})
 		}
 	}
@@ -330,6 +343,7 @@ func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
 // isRescuedByNewPods reports whether a replica that lacks memory depends on being replaced by a larger pod. A kubelet's refusal to resize
 // in place must then not lower the size of new pods.
 func (ft *fitter) isRescuedByNewPods() bool {
+	// The note is ahead of the pods once it records that new pods get a size which a running pod could not get in place.
 	if !ft.note.IsAheadOfPods() {
 		return ft.findPod(ft.needsNewPod) != nil
 	}
@@ -361,6 +375,8 @@ func (ft *fitter) checkNotFailed(pod *replica, r pods.Resource, want pods.Amount
 	if failure == nil {
 		return nil
 	}
+	// The request follows the recent usage, which is not worth a restart. This constraint makes the server recommend a request that lasts
+	// for weeks instead.
 	if r == pods.Memory && ft.followsUsage() {
 		return refuseForConstraint(model.NotInPlace, "%s", ft.note.Describe(failure))
 	}

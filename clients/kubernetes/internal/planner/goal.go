@@ -8,14 +8,17 @@ import (
 )
 
 // The goal is the size that all pods of a service should have. It is stored in the note, the agent's annotation on the workload. It differs
-// from the server's target in that it stays when the recommendation asks for no change, so a pod that is created with the template's 1Gi a
-// week after a raise to 2Gi still gets 2Gi.
+// from the target, which Tidemark's server asks for in a recommendation, in that it stays when the recommendation asks for no change, so a
+// pod that is created with the template's 1Gi a week after a raise to 2Gi still gets 2Gi.
 //
-// The goal has a lasting size and, during a surge of load, a higher amount of lent CPU that the pods return afterwards.
+// The goal has a lasting size and, during a surge of load, a higher amount of lent CPU that the pods return afterwards. A recommendation
+// has three sizes: the current one that the server has observed, the recommended one, and the target, which is as much of the recommended
+// change as is to be made now.
 
 // nextGoal returns the goal of the service. It reads the note, the newest recommendation and the template, and never a pod.
 func (fs *facts) nextGoal() note.Goal {
 	last := fs.note.Goal()
+	// Without a recommendation the goal stays, unless the workload has opted out (IsLeaving) and goes back to its template.
 	if fs.Recommendation == nil && !fs.IsLeaving {
 		return last
 	}
@@ -46,9 +49,10 @@ func (fs *facts) adoptsTarget(r pods.Resource) bool {
 
 // lastingGoal returns the goal for a resource, without lent CPU.
 func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
+	// goal is the goal so far, noted is what new pods get at the moment, and declared is what the template has.
 	goal, noted, declared := fs.note.Goal().Size[r], fs.note.Size()[r], fs.note.Template()[r]
 	switch {
-	case fs.isOff(r):
+	case fs.isOff(r): // Sizing is turned off.
 		return declared
 	case fs.adoptsTarget(r):
 		return fs.target[r]
@@ -76,8 +80,10 @@ func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 func (fs *facts) hasLastingCPUChanged() bool {
 	n, t := fs.note, &fs.temporary
 	switch noted := n.Size()[pods.CPU]; {
+	// No CPU is lent, the lasting CPU is as noted, or the server holds back all changes.
 	case n.Goal().LentCPU == pods.Amount{}, noted.MovedTo(t.lasting) == noted, IsHeld(fs.Recommendation):
 		return false
+	// A change of the template or a target decides the lasting CPU.
 	case n.IsRollingOut(), n.IsEdited(pods.CPU), fs.raises(pods.CPU), fs.lowers(pods.CPU):
 		return false
 	case noted.Exceeds(t.lasting):
@@ -89,9 +95,9 @@ func (fs *facts) hasLastingCPUChanged() bool {
 	}
 }
 
-// withinRecommendation clamps a goal to the range of the recommendation's current, target and recommended amounts. The goal thus follows a
-// pin or a person's resize, which move that range. It stays during a cool-down or a hold, which only keep the target from reaching the
-// recommended amount.
+// withinRecommendation clamps a goal to the range of the recommendation's current, target and recommended amounts. If a person pins a size
+// on the server or resizes the pods, that range moves, and the goal follows. If the server only delays a change, as during a cool-down or
+// while changes are on hold, the recommended amount stays in the range, and so does the goal.
 func (fs *facts) withinRecommendation(r pods.Resource, goal pods.Amount) pods.Amount {
 	least, most := fs.minOfCurrentAndTarget(r), fs.maxOfCurrentAndTarget(r)
 	if recommended := fs.recommended()[r]; recommended.Request > 0 {
@@ -123,8 +129,10 @@ func (fs *facts) lentGoal() pods.Amount {
 	t, lent := &fs.temporary, fs.note.Goal().LentCPU
 	isLent := lent != pods.Amount{}
 	switch {
+	// The policy no longer lets the agent size CPU, so the pods return what they have borrowed.
 	case !fs.isSized(pods.CPU) && isLent:
 		return t.lasting
+	// No pod has lent CPU or is to get any.
 	case !fs.isSized(pods.CPU), !t.isActive:
 		return pods.Amount{}
 	case fs.hasActiveChange && (isLent || t.isWanted || t.current != t.target):
@@ -165,13 +173,15 @@ func (fs *facts) confirmedGoal(pod *replica, r pods.Resource) pods.Amount {
 		most = most.AtLeast(fs.target[r])
 	}
 	if r == pods.Memory && fs.note.HasLimitAboveRequest() {
+		// The agent has raised a limit without its request for lack of room, so the request may rise up to the confirmed limit.
 		most.Request = most.Capacity()
 	}
 	return goal.AtMost(most)
 }
 
 // confirmedCurrent returns the recommendation's current amount, as far as it can be trusted. While a workload has no pods, the server's
-// source reads that amount from the note. So unless a pod really has the amount, it counts only up to the recommended amount.
+// source of metrics reads that amount from the note, so a forged note would confirm itself. So unless a pod really has the amount, it
+// counts only up to the recommended amount.
 func (fs *facts) confirmedCurrent(r pods.Resource) pods.Amount {
 	current, recommended := fs.current[r], fs.recommended()[r]
 	switch {

@@ -10,8 +10,8 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// History is what the agent remembers of a service from one call of Next to the next: each Decision has the History for the next Snapshot.
-// It is kept only in memory. Losing it only repeats a wait or an attempt.
+// History is what the agent remembers of a service (one container of a workload) between two calls of Next, the planner's entry point: each
+// Decision has the History for the next Snapshot. It is kept only in memory. Losing it only repeats a wait or an attempt.
 type History struct {
 	missingSince  time.Time // since when the workload has had fewer pods than it should
 	admittedSince time.Time // since when the API server has admitted a dry run of the missing pod
@@ -20,17 +20,19 @@ type History struct {
 	// one. Refusals because of a PodDisruptionBudget are left out.
 	refusedEviction string
 
-	// These describe the free capacity on nodes that the agent keeps for the service's next pods. See keptroom.go.
-	awaited     awaitedSuccessor
-	pendingRoom pendingRoom
-	keptRoom    []room.KeptRoom // all room that is kept for the service
+	// These describe the room (free capacity on nodes) that the agent keeps its other resizes out of, because the service's next pods need
+	// it.
+	awaited     awaitedSuccessor // the room for the replacement of an evicted pod
+	pendingRoom pendingRoom      // the room that was kept when a pod last found no node
+	keptRoom    []room.KeptRoom  // all room that is kept for the service
 
-	// These say when the agent last worked on a change, and which memory the target of that change had.
+	// These say when the agent last worked on a change, and which memory the target of that change had. They tell whether an OOM kill is
+	// newer than the attempt.
 	attemptTime     time.Time
 	attemptedMemory pods.Amount
 
 	shortSince time.Time // since when a pod has needed more CPU or memory than its full node can give
-	notice     string    // the last Decision.Notice
+	notice     string    // the last Event that told people of a full node (Decision.Notice)
 	noticeTime time.Time // when that notice was given
 }
 
@@ -43,7 +45,7 @@ func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 		h.admittedSince = cmp.Or(p.History.admittedSince, p.now)
 	}
 	h.obstacle, h.refusedEviction = cmp.Or(p.found.obstacle, h.obstacle), p.evictionChecker.lastRefusal()
-	if diagnosis.isStable {
+	if diagnosis.isStable { // No pod waits for another size any more.
 		h.obstacle = ""
 	}
 	kept := p.keptRoom
@@ -53,6 +55,7 @@ func (p *planner) nextHistory(d *Decision, diagnosis diagnosis) History {
 			kept = h.awaited.kept
 		}
 	}
+	// A Pending pod may have to fall back to an earlier size, so the room for that size is kept too.
 	h.keptRoom, h.pendingRoom = p.carryOverRoom(slices.Concat(kept, p.starter.roomForFallbacks()))
 	if d.Notice != "" {
 		h.notice, h.noticeTime = d.Notice, p.now
@@ -76,7 +79,8 @@ type findings struct {
 	revisit              time.Duration // when to call Next again without an event
 	isMissingPodAdmitted bool          // a pod has been missing for too long, although a dry run of it is admitted
 
-	// These say what the snapshot lacks. See the fields of the same names in Decision.
+	// These say what the agent has to read before it calls Next again: quotas and nodes, the pods on all nodes, the volumes of the named
+	// claims, and the answers of dry runs.
 	needsConstraints, needsAllPods bool
 	needsVolumes                   []string
 	questions                      []dryrun.Question

@@ -14,12 +14,13 @@ import (
 // A pod reserves the request of its largest init container if that is more than its other containers request together. Charts often give an
 // init container the same resources as the main container, so lowering only the main container would free nothing. An init container that
 // is declared with the main container's amount of a resource therefore follows it: in new pods, it gets whatever amount the main container
-// gets. Such an init container is called a follower.
+// gets. Such an init container is called a follower. A [2]bool here has one flag for CPU and one for memory.
 
 // isMain reports whether the container that is being sized is the workload's main container. Only that one has followers. No init container
 // follows a sidecar, although charts often give both the same default.
 func (fs *facts) isMain() bool {
 	if fs.Recommendation == nil {
+		// Only a recommendation says which container is the main one. The note, the agent's annotation on the workload, remembers it.
 		return fs.note.IsMain()
 	}
 	_, isSidecar := model.MainService(fs.Recommendation.GetService(), fs.Recommendation.GetWorkload())
@@ -56,8 +57,9 @@ func (fs *facts) successor(pod *replica) *replica {
 }
 
 // findIndependentInit returns the init containers that would look like followers if the main container were declared with the given
-// resources, but have a size of their own. That happens when the agent writes a size that equals theirs by chance. The result is indexed by
-// name and resource, and is stored as kube.Note.OwnInit.
+// resources, but have a size of their own. For example, an init container is declared with 1Gi and the main container with 2Gi. If the
+// agent writes 1Gi into the template for the main container, the init container must not become a follower. The result is indexed by name
+// and resource, and is stored in the agent's annotation on the workload (kube.Note.OwnInit).
 func (fs *facts) findIndependentInit(template corev1.ResourceRequirements) map[string][2]bool {
 	independent, following := map[string][2]bool{}, fs.ownFollowers()
 	for _, init := range fs.Workload.DeclaredInit(fs.sampleNewPod().Pod) {

@@ -9,11 +9,13 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// When the agent evicts a pod, the pod's successor needs room on a node: either on the node that is expected to take it, or on the old node
-// if it has to fall back to its old size. The scheduler reserves nothing meanwhile, so the agent at least keeps its own raises of other
-// workloads out of that room. This file computes this kept room, for the successor of an evicted or a Pending pod.
+// When the agent evicts a pod, the pod's successor (the pod that replaces it) needs room, that is, free capacity on a node: either on the
+// node that is expected to take it, or on the old node if it has to fall back to its old size. The scheduler reserves nothing meanwhile, so
+// the agent at least keeps its own scale-ups of other workloads out of that room. This file computes this kept room, for the successor of
+// an evicted or a Pending pod.
 //
-// Evictions are recorded in the note, which is the agent's annotation on the workload.
+// Evictions are recorded in the note, which is the agent's annotation on the workload. History is what the agent remembers in memory
+// between two decisions.
 
 // maxAwaitedSuccessor is how long room is kept for a successor that its controller has not created.
 const maxAwaitedSuccessor = 10 * time.Minute
@@ -33,8 +35,8 @@ type pendingRoom struct {
 	placed int // how many replicas had a node
 }
 
-// KeptRoom returns the room that the notes of a workload keep for evicted pods. The agent calls it for a workload for which it has not
-// called Next yet. From then on, Decision.Commitments has that room.
+// KeptRoom returns the room that the notes of a workload keep for evicted pods. The agent calls it for a workload for which it has not yet
+// asked the planner for a decision (Next). From then on, Decision.Commitments has that room.
 func KeptRoom(w *pods.Workload, agent Agent, now time.Time) (kept []room.KeptRoom) {
 	for _, container := range note.Containers(w) {
 		kept = append(kept, loadFacts(&Snapshot{Service: Service{Workload: w, Container: container}, Agent: agent}, now).keptRoom...)
@@ -68,6 +70,8 @@ func (l *loader) loadKeptRoom() {
 		l.awaited = awaitedSuccessor{evicted: l.note.Moves().Last(), until: l.now.Add(maxAwaitedSuccessor), kept: l.keptRoom}
 		return
 	}
+	// The evicted pod is gone, and no successor is Pending. Keep the room if the agent remembers this very eviction, or has just started.
+	// The times are compared in seconds, because the note stores no fractions.
 	switch awaited := l.awaited; {
 	case awaited.evicted.Unix() == l.note.Moves().Last().Unix():
 		if l.now.Before(awaited.until) {
@@ -101,6 +105,7 @@ func (l *loader) keepRoomForLaterPod() {
 // hasLostItsRoom reports whether a successor finds no node even with its smallest size, as when another pod has taken a part of its room.
 // The rest of the room is then of no use to the successor, and is better spent on a replica that is down for lack of memory.
 func (fs *facts) hasLostItsRoom(successor *replica) bool {
+	// The successor can still get smaller if it has extra CPU for its start or a surge, or more than its smallest fallback size.
 	mayShrink := successor.HasExtraCPU || fs.isPendingWithRaiseAbove(successor, fs.smallestFallback())
 	triedFor := min(fs.since(fs.note.Moves().Last()), fs.since(successor.CreationTimestamp.Time), fs.since(successor.AgentResizeTime))
 	return successor.FindsNoRoom() && !mayShrink && triedFor >= maxPending
@@ -108,6 +113,7 @@ func (fs *facts) hasLostItsRoom(successor *replica) bool {
 
 // smallestFallback returns the last and smallest size to which a successor falls back if it finds no node.
 func (fs *facts) smallestFallback() pods.Size {
+	// If new pods get a size that the running pods could not get in place, the size from before that raise is a fallback too.
 	if previous, ok := fs.note.Previous(); ok && fs.note.IsAheadOfPods() {
 		return fs.note.Template().AtMost(previous)
 	}

@@ -15,14 +15,15 @@ import (
 // loader has the methods with which loadFacts fills in the facts.
 type loader struct{ *facts }
 
-// loadFacts turns a snapshot into the facts on which the planner decides. Beyond copying, it does two things:
+// loadFacts turns a snapshot, which is what the agent has read about one container of a workload, into the facts on which the planner
+// decides. Among them are the current size and the target from the recommendation of Tidemark's server. Beyond copying, it does two things:
 //
 //   - It separates extra CPU from the lasting size. If a pod of 1 core has 3 during a surge of load or for its startup boost, the facts
 //     show 1 core, so that no other code stores the extra CPU or restarts a pod for it.
 //   - It reads the note, the agent's annotation on the workload, which has the size for new pods and the goal (the size that all pods
 //     should have). If the note was lost, it reconstructs as much as the pods show.
 func loadFacts(s *Snapshot, now time.Time) *facts {
-	lasting, r := *s, model.Lasting(s.Recommendation)
+	lasting, r := *s, model.Lasting(s.Recommendation) // r is the recommendation without its temporary CPU.
 	lasting.Recommendation = r
 	l := &loader{&facts{
 		Snapshot: &lasting, now: now, note: note.Read(s.Workload, s.Container, now), found: &findings{revisit: Never}, replicas: s.Workload.Replicas,
@@ -57,10 +58,13 @@ func loadFacts(s *Snapshot, now time.Time) *facts {
 // recommendation has the same target. The change may consist of only the temporary CPU of a recommendation, which is applied before the
 // rest.
 func (l *loader) findActiveChange(newest *tidemarkv1.Recommendation) {
+	// Admitted is the recommendation that has passed the rate limit. IsHeld says that the server holds back all changes.
 	if l.Admitted == nil || newest == nil || IsHeld(newest) {
 		return
 	}
 	admitted := model.Lasting(l.Admitted)
+	// The CPU is compared including its temporary part, and with its limit if either recommendation changes that. The rest of the target is
+	// compared without temporary CPU.
 	hasSameCPU := l.Admitted.GetTarget().GetCpuMillis() == newest.GetTarget().GetCpuMillis()
 	if model.CPULimitChange(l.Admitted) != 0 || model.CPULimitChange(newest) != 0 {
 		hasSameCPU = hasSameCPU && l.Admitted.GetTargetLimits().GetCpuMillis() == newest.GetTargetLimits().GetCpuMillis()
@@ -77,6 +81,8 @@ func (l *loader) recoverGoal() note.Note {
 	n, goal := l.note, l.note.Goal()
 	for _, r := range pods.Resources {
 		hasGoal := goal.Size[r] != pods.Amount{} && goal.Size[r] != l.note.Template()[r]
+		// Nothing is recovered if the agent does not look after the pods or does not size this resource, or while a scale-down or the
+		// agent's own rollout is about to set the size.
 		if hasGoal || !l.maintainsPods() || !l.isSized(r) || l.lowers(r) || l.note.IsRollingOut() {
 			continue
 		}
@@ -103,6 +109,7 @@ func (l *loader) showsLostGoal(pod *replica, r pods.Resource) bool {
 		// The pod has more memory than the template, whose amount was OOM-killed. If the template has changed, that may be a rollback, or a
 		// commit that lowers the memory on purpose. Without a note, only a resize by the agent shows that it is a rollback.
 		return !l.note.IsEdited(r) || (!l.note.IsStored() && pod.IsAmountFromAgent(r))
+	// A scale-down is restored only if nobody has removed the note on purpose.
 	case amount.Request < declared.Request:
 		return isFromAgent && l.wasNoteOnlyInMemory()
 	default:
@@ -169,6 +176,7 @@ func (l *loader) isPendingWithRaise(pod *replica) bool {
 // roundCPU corrects the recommendation for sources of metrics that read requests as floating-point numbers, and turn 8050m into 8051m.
 func (l *loader) roundCPU() {
 	reported, target := l.current[pods.CPU].Request, &l.target[pods.CPU].Request
+	// The reported request is taken to be one millicore too high if a pod requests exactly one less, unless the target asks for that.
 	if reported <= 1 || *target == reported-1 {
 		return
 	}
@@ -222,12 +230,14 @@ func (l *loader) lastingCPUOf(pod *replica) pods.Amount {
 func (l *loader) readTemporaryCPU(r *tidemarkv1.Recommendation) {
 	t := &l.temporary
 	t.current, t.target = pods.SizeFromAPI(r.GetCurrent(), r.GetCurrentLimits())[pods.CPU], pods.SizeFromAPI(r.GetTarget(), r.GetTargetLimits())[pods.CPU]
+	// The server lends CPU in two ways: by a target above the lasting CPU that it states, or by moving only the limit.
 	movesOnlyLimit := model.CPULimitChange(r) != 0 && t.target.Request == t.current.Request
 	raisesOnlyLimit := movesOnlyLimit && t.target.Exceeds(t.current)
 	isStated, isNoted := r.GetLastingCpu() != nil || movesOnlyLimit, l.note.Goal().LentCPU != pods.Amount{}
 	t.isActive = isStated || isNoted || l.mayHaveLostLoan()
 	t.isWanted = l.isSized(pods.CPU) && (t.target != l.target[pods.CPU] || raisesOnlyLimit)
 	followsLoad := model.IsTemporary(r, size.CPU) && HasReason(r, reason.FollowsLoad)
+	// A lasting change of CPU that comes with such temporary CPU must not replace pods now.
 	t.keepInPlace = model.IsSurge(r) || followsLoad
 }
 
@@ -262,6 +272,7 @@ func (l *loader) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
 	if r == nil || !l.isSized(pods.CPU) {
 		return noted
 	}
+	// current and target are without temporary CPU, and t.current and t.target are with it. noted is what new pods get.
 	isFromTemplate := l.note.IsStored() && noted == l.declaredCPU()
 	isWithinSurge := current.Request < noted.Request && noted.Request < t.current.AtLeast(t.target).Request
 	if isFromTemplate && isWithinSurge {
@@ -272,6 +283,7 @@ func (l *loader) findLastingCPU(r *tidemarkv1.Recommendation) pods.Amount {
 	if isLowering && isOnTheWay {
 		return noted // A lasting scale-down has been made.
 	}
+	// The request stays as it is, so the target differs from the current amount at most in its limit.
 	if target.Request == current.Request && r.GetTargetLimits() != nil {
 		return target
 	}
@@ -292,6 +304,7 @@ func (l *loader) hasTemporaryCPU(pod *replica, lasting pods.Amount) bool {
 		// The pod has started with the template's CPU, unless the agent has raised it to the same amount for a surge.
 		return pod.IsAmountFromAgent(pods.CPU) && pod.CPU == pod.CPU.MovedTo(l.temporary.target)
 	default:
+		// CPU that a person has added by a resize is not the agent's to take back.
 		return pod.IsLastResizeByAgent()
 	}
 }

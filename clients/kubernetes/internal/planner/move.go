@@ -15,7 +15,9 @@ import (
 // room, the successor is Pending, which is what makes an autoscaler add a node. If no node comes, pending.go gives the successor the size
 // of the evicted pod.
 //
-// A pod is moved if it keeps being OOM-killed (moveKilledPod), or if it runs but is short of CPU or memory on a full node (moveShortPod).
+// A pod is moved if it keeps being OOM-killed (moveKilledPod), or if it runs but is short of CPU or memory on a full node (moveShortPod). A
+// pod's Size is that of its spec, and Granted is what its kubelet has applied. The note is "ahead of the pods" if it has a size that a
+// running pod could not get in place.
 
 const (
 	// DownInterval is how often the agent looks for room while a replica is down for lack of room.
@@ -54,6 +56,7 @@ func (m *mover) moveKilledPodThat(matches func(*replica) bool) *Action {
 			return nil
 		}
 		m.revisitAfter(DownInterval)
+		// Just after the size was noted, other pods may still be freeing room on the node.
 		if m.since(m.note.ChangeTime()) < makeRoomTime || m.mayGrowInPlace(pod) || !matches(pod) {
 			return nil
 		}
@@ -94,8 +97,8 @@ func (m *mover) lacksNotedMemory(pod *replica) bool {
 	if m.note.IsRollingOut() || (templateDecides && !m.successorUsesEarlierTemplate(pod)) {
 		return false // The template decides, and its controller replaces the pod.
 	}
-	// A raise in place stops a mebibyte short of a bound, to leave room for nudges (see repair.go). That difference is not worth an
-	// eviction.
+	// A raise in place stops a mebibyte short of a bound such as a LimitRange, because the agent may have to add a few KiB later to make
+	// the kubelet update the pod's cgroup. That difference is not worth an eviction.
 	const mebibyte = 1 << 20
 	return m.nextSizeOf(pod)[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity()+mebibyte
 }
@@ -131,6 +134,7 @@ func (m *mover) mayGrowInPlace(pod *replica) bool {
 	switch {
 	case pod.IsResizeBlocked(), pod.rejection != nil:
 		return false
+	// A resize is under way. If it is the agent's own, the kubelet gets maxResizeTime for it.
 	case pod.Size[pods.Memory].Capacity() > pod.Granted[pods.Memory].Capacity():
 		return !pod.IsLastResizeByAgent() || m.since(pod.AgentResizeTime) < maxResizeTime
 	}
@@ -164,6 +168,7 @@ func (m *mover) moveShortPod() *Action {
 	if m.since(m.shortSince()) < makeRoomTime {
 		m.revisitAfter(makeRoomTime)
 	}
+	// The leader of a replicated service moves last, so that there is only one failover.
 	for _, pod := range slices.SortedStableFunc(slices.Values(m.pods), func(a, b *replica) int { return pods.LeaderLast(a.Replica, b.Replica) }) {
 		if why := m.whyShouldLeave(pod); why != "" && m.whyStaysShort(pod) == "" {
 			return m.move(m.evictionOfShortPod(pod), why)
@@ -180,6 +185,7 @@ func (m *mover) whyShouldLeave(pod *replica) string {
 		return "it uses more than it requests"
 	case !m.movesWhenShort() || !m.isStarvedOnFullNode(pod):
 		return ""
+	// If the server reports a shortage of CPU, the agent does not wait any longer.
 	case waited >= shortageTime, HasReason(m.Recommendation, reason.CPUShortage):
 		return "it has stayed short for ten minutes"
 	default:
@@ -204,6 +210,7 @@ func (m *mover) shortSince() time.Time {
 // lacksFollowedRequest reports whether a pod uses more than it requests, and only a new pod can get a useful raise because the node is
 // full. It applies only to a request that follows the usage, that is, one that the server lowers and raises as the usage changes.
 func (m *mover) lacksFollowedRequest(pod *replica) bool {
+	// pod.constraint is what keeps the pod from the size that it should have.
 	if !pod.constraint.isOnFullNode() || !m.note.IsAheadOfPods() {
 		return false
 	}
@@ -215,6 +222,7 @@ func (m *mover) lacksFollowedRequest(pod *replica) bool {
 // isStarvedOnFullNode reports whether a pod is throttled or running out of memory, and its node has no room for the raise that would help.
 func (m *mover) isStarvedOnFullNode(pod *replica) bool {
 	isThrottled := HasReason(m.Recommendation, reason.CPUShortage)
+	// The node has no room for the extra CPU that the pod should get for a surge of load.
 	if pod.temporaryConstraint.isOnFullNode() {
 		return isThrottled
 	}

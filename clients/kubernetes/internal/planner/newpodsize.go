@@ -9,6 +9,9 @@ import (
 // newPodSizer computes the noted size: the size that the agent stores in the note, its annotation on the workload, and that the webhook
 // gives to new pods. The noted size follows the goal (the size that all pods should have), but cautiously, because a wrong size can keep a
 // new pod from starting. It rises as soon as the first pod is raised, and falls only after all pods run with the lower size.
+//
+// The goal comes from the recommendations of Tidemark's server. A pod's Size is that of its spec, Granted is what its kubelet has applied,
+// and Wanted is what the agent is about to give it.
 type newPodSizer struct {
 	*facts
 
@@ -22,6 +25,8 @@ type newPodSizer struct {
 //
 // The argument has the raise that a running pod asks for in this step, and is otherwise empty.
 func (s *newPodSizer) newPodSize(asked pods.Size) (size pods.Size, why string) {
+	// kept is the noted size without what has to be taken back. from is the same with the defaults of a LimitRange filled in, and want is
+	// the size to move to from there.
 	kept := s.note.Size()
 	from, want := kept, kept
 	for _, r := range pods.Resources {
@@ -30,12 +35,14 @@ func (s *newPodSizer) newPodSize(asked pods.Size) (size pods.Size, why string) {
 		amount, whyAdvanced := s.nextAmount(r, from[r], asked[r])
 		want[r], why = amount, cmp.Or(why, whyTakenBack, whyAdvanced)
 	}
+	// Nothing advances while a VerticalPodAutoscaler sizes the pods.
 	if want == from || s.requireConstraints().Vertical != nil {
 		return kept, why
 	}
 	size, _ = s.fitter.fitNote(from, want, asked)
 	for _, r := range pods.Resources {
 		if size[r] == from[r] {
+			// This resource has not moved, so the defaults stay out of the note.
 			size[r] = kept[r]
 		}
 	}
@@ -50,6 +57,7 @@ func (s *newPodSizer) keptAmount(r pods.Resource) (pods.Amount, string) {
 		return noted, ""
 	case s.isOff(r):
 		return declared, "its sizing is turned off"
+	// The policy no longer lets the agent raise this resource, and an OOM kill has sent the goal back to the larger template.
 	case !s.isSized(r) && s.note.Goal().Size[r] == declared && declared.Exceeds(noted):
 		return declared, "it was OOM-killed with less memory than its template has"
 	}
@@ -80,6 +88,7 @@ func (s *newPodSizer) amountBeforeRaise(r pods.Resource) pods.Amount {
 // more.
 func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	noted := s.note.Size()[r]
+	// The note is ahead of the pods if it has a size that a running pod could not get in place.
 	if !s.note.IsAheadOfPods() || noted == s.note.Template()[r] {
 		return noted
 	}
@@ -103,8 +112,8 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 }
 
 // awaitsSuccessor reports whether the agent has evicted a pod, and its replacement has not been created yet. The noted size must not fall
-// in that time: the server forgets the OOM kills of a release while the release has no pod, and the eviction would be for nothing if the
-// note followed the lower recommendation.
+// in that time: the server forgets the OOM kills of a release (a revision of the pod template) while the release has no pod, and the
+// eviction would be for nothing if the note followed the lower recommendation.
 func (s *newPodSizer) awaitsSuccessor() bool {
 	return s.note.UnfinishedEviction() != nil && s.set.CountMissing() > 0
 }
@@ -146,8 +155,8 @@ func (s *newPodSizer) nextAmount(r pods.Resource, noted, asked pods.Amount) (pod
 		return noted.MovedTo(goal), "that is recommended"
 	}
 	for _, pod := range s.pods {
-		// Only a pod that was OOM-killed with less than the owed memory counts. A pod that was killed with that much says nothing about a
-		// smaller size in a new template.
+		// An OOM-killed pod is owed the memory that the service as a whole has run with. Only a pod that was killed with less than that
+		// counts. A pod that was killed with that much says nothing about a smaller size in a new template.
 		owed := s.podSizer.minMemoryAfterKill(pod)
 		if r == pods.Memory && owed.Capacity() > max(noted.Capacity(), pod.Granted[r].Capacity()) {
 			return pod.raisedTo(r, owed), "the pod " + pod.Name + " was OOM-killed with less"
@@ -167,6 +176,8 @@ func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) b
 	if IsHeld(s.Recommendation) {
 		return false
 	}
+	// While the server still asks for the raise (isUnderWay), any part of it that the agent has given to a pod counts. Afterwards, a pod
+	// has to run with the whole goal.
 	hasRaise := func(pod *replica) bool {
 		if s.podSizer.isUnderWay(r) {
 			return pod.IsLastResizeByAgent() && pod.Size[r].Exceeds(noted)
@@ -190,6 +201,7 @@ func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) b
 // harm only the first pod that gets it, so new pods get it last.
 func (s *newPodSizer) loweredAmount(r pods.Resource) (largest pods.Amount, ok bool) {
 	goal, noted := s.note.Goal().Size[r].Request, s.note.Size()[r].Request
+	// The pods are from before an edit of the template, and noting their amount would undo that edit.
 	if s.note.IsEdited(r) && s.set.HasOutdatedPods() {
 		return pods.Amount{}, false
 	}

@@ -8,21 +8,26 @@ import (
 )
 
 // Next returns what the agent should do now for a service, that is, for one container of a workload. It computes the size that each pod
-// should have, and then runs the phases that the package comment describes. The first phase that has an action decides.
+// should have, and then runs the phases in order: it unblocks pods that cannot start, grows pods, updates the note (the agent's annotation
+// with the size for new pods), replaces or repairs pods that are still down, lends CPU for a surge of load, and finishes with whatever
+// takes something away. The first phase that has an action decides.
 func Next(s *Snapshot, now time.Time) Decision {
 	p := newPlanner(loadFacts(s, now))
 	p.note = p.starter.clearResolvedFailure()
 	p.starter.watchMissingPods()
+	// A recommendation is being applied. The router decides how much of its target is possible, and how the change is made.
 	if p.isChanging() {
 		router{p}.chooseTarget()
 	}
+	// The goal is the size that all pods should have. It outlasts the recommendation that has set it.
 	p.note = p.note.RecordGoal(p.nextGoal())
-	if s.Workload.IsAsleep() {
+	if s.Workload.IsAsleep() { // The workload is scaled to zero, or is a CronJob.
 		return p.conclude(p.stepWithoutReplicas())
 	}
 	p.podSizer.choosePodSizes()
 	if s.Recommendation == nil && !s.IsLeaving {
-		// The service may be on hold or belong to another agent, so the agent only undoes its own changes.
+		// There is no recommendation, and the workload has not opted out (IsLeaving). The service may be on hold or belong to another
+		// agent, so the agent only ends the extra CPU that pods got for their start, and undoes its own changes that block a pod.
 		return p.conclude(firstOf(p.booster.endBoosts, p.unblock))
 	}
 	return p.conclude(firstOf(p.booster.endBoosts, p.guard.checkVerticalAutoscaler, p.unblock, p.resizer.grow, p.noteKeeper.updateNote, p.revive,
@@ -71,9 +76,9 @@ func (p *planner) revive() *Action {
 // the workload.
 func (p *planner) finish() *Action {
 	switch {
-	case IsHeld(p.Recommendation):
+	case IsHeld(p.Recommendation): // The server holds back all changes.
 		return nil
-	case !p.hasActiveChange:
+	case !p.hasActiveChange: // No recommendation is being applied, but single pods may still lack their size.
 		return firstOf(p.mover.moveShortPod, p.resizer.shrinkLaggingPod, p.fieldChanger.copyRaiseToField)
 	case p.temporary.isOnlyChange: // Only temporary CPU changes.
 		return firstOf(p.mover.moveShortPod, p.lender.awaitTemporaryCPU, p.explainer.explainUnapplied, p.starter.awaitReplicas)
@@ -88,6 +93,7 @@ func (p *planner) finish() *Action {
 
 // finishInPlace completes a change that does not go through a custom resource.
 func (p *planner) finishInPlace() *Action {
+	// An urgent scale-up whose resizes have all been made does not wait for other changes of the workload to end.
 	if p.resizer.rescueAwaitsOnlyKubelets() {
 		return firstOf(p.resizer.awaitResizes, p.resizer.shrinkFollowers, p.repairer.awaitCgroups, p.templateChanger.updateTemplate)
 	}

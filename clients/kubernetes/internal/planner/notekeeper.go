@@ -12,6 +12,9 @@ import (
 
 // noteKeeper keeps the note up to date. The note is the agent's annotation on the workload. It stores the size that the webhook gives to
 // new pods, which the newPodSizer computes, and the states that have to outlast a restart of the agent, such as an unfinished rollout.
+//
+// A pod's Size is that of its spec, Granted is what its kubelet has applied, and Wanted is what the agent is about to give it. The target
+// is the size that Tidemark's server asks for, and the goal is the size that the note stores for all pods to reach.
 type noteKeeper struct {
 	*facts
 
@@ -38,6 +41,7 @@ func (k *noteKeeper) nextNote(asked pods.Size) (note.Note, string) {
 	// If a running pod cannot get the size in place, but a new pod could start with it, the note records that it is ahead of the pods. That
 	// state ends when all pods have the size.
 	lacksSize := func(pod *replica) bool { return pod.Granted.IsBelow(n.Size()) }
+	// full is a pod whose node has no room for the size. stuck is a pod that is short of memory, and whose resize in place is refused.
 	full := k.findPod(func(pod *replica) bool { return pod.constraint.isOnFullNode() && lacksSize(pod) })
 	stuck := k.findPod(func(pod *replica) bool { return k.needsNewPod(pod) && lacksSize(pod) })
 	mayGoAhead := !n.IsAheadOfPods() && !n.IsRollingOut()
@@ -76,6 +80,7 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 	if isRolledOut {
 		n = n.RecordRolledOut()
 	}
+	// The remaining states depend on the sizes of the pods, which are not final during a resize.
 	if k.findPod((*replica).IsResizing) != nil {
 		return n
 	}
@@ -95,6 +100,7 @@ func (k *noteKeeper) updateNote() *Action {
 	n = k.endFinishedStates(n)
 	if n.Size() != k.note.Size() || (n.IsAheadOfPods() && !k.note.IsAheadOfPods()) {
 		action := write(Noted, NextStepDelay, fmt.Sprintf("noted %s for new pods, as %s", n.Size(), cmp.Or(why, "its pods have that")), k.setNote(n))
+		// If all pods have the size already, the write gets no Event.
 		action.isQuiet = len(k.pods) > 0 && k.allPods(func(pod *replica) bool { return pod.Size.HasRequestsOf(n.Size()) })
 		if warning := DescribeKilledTemplate(k.note, k.Recommendation); warning != "" && k.isOff(pods.Memory) {
 			action.Event, action.Reason = TemplateTooSmall, warning
@@ -107,6 +113,7 @@ func (k *noteKeeper) updateNote() *Action {
 	}
 	_, isAnnotated := k.Workload.Annotations[kube.NotePrefix+k.Container]
 	hasTemplate := func(pod *replica) bool { return pod.Size.HasRequestsOf(n.Template()) && pod.HasStarted() }
+	// A loan is temporary CPU for a surge of load. The note has to record it, or the agent would never take it back.
 	hasLoan := func(pod *replica) bool { return pod.HasExtraCPU && pod.Boost == nil }
 	saysNothing := n.IsEmpty() && !n.IsAheadOfPods() && !n.IsEdited(pods.CPU) && !n.IsEdited(pods.Memory)
 	switch {
@@ -173,6 +180,7 @@ func (k *noteKeeper) noteNextPods() *Action {
 	switch {
 	case fitted == present:
 		return constraint
+	// The server has computed the scale-down for pods with other requests than the next pods would get.
 	case present.IsAbove(fitted) && !present.HasRequestsOf(k.current):
 		return cmp.Or(constraint, refuse("it is not scaled down, as its next pods (%s) do not get the requests that were evaluated", present))
 	}

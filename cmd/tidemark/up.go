@@ -29,8 +29,12 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
-// upCmd is `tidemark up`, which runs the server, its sources and by default an embedded ClickHouse in one process. The sources collect data
-// and request evaluations. It runs no agent, so it applies no recommendation.
+// upCmd is `tidemark up`, which runs the server, its sources and by default an embedded ClickHouse in one process. The sources collect
+// usage and sizes, and ask the server to evaluate a service (one container of a workload), which computes its recommendation. They ask on a
+// schedule, and at once after a signal such as an OOM kill. up runs no agent, which is the component that resizes workloads, so it applies
+// no recommendation.
+//
+// ClickHouse is the database. The code calls the embedded one the engine.
 type upCmd struct {
 	Data             string        `default:"tidemark-data" type:"path" placeholder:"DIR" help:"Directory for all data."`
 	ClickHouseListen string        `name:"clickhouse-listen" default:"localhost:9000" placeholder:"HOST:PORT" help:"Address to listen on for the embedded ClickHouse, which takes samples and queries."`
@@ -42,12 +46,12 @@ type upCmd struct {
 
 	Kubernetes bool `group:"Kubernetes" help:"Read sizes, OOM kills and usage directly from a Kubernetes cluster."`
 	kubernetesFlags
-	sizingsFlags
-	prometheusFlags
-	clickhouse.Config
+	sizingsFlags      // for writing Sizings, the custom resources that show teams their recommendations
+	prometheusFlags   // its field URL is --prometheus-url
+	clickhouse.Config // its field Addr is --clickhouse-addr
 
-	tables    *clickhouse.DB // the server's connection; the source clickhouse uses it too, so that both share one poll
-	shownAddr string         // of ClickHouse, without the password that a DSN may have
+	tables    *clickhouse.DB // the server's connection, shared with the source that polls ClickHouse for signals
+	shownAddr string         // ClickHouse's address for printing, without the password that a DSN may have
 }
 
 // Help implements kong.HelpProvider.
@@ -93,11 +97,13 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		return err
 	}
 	if c.Kubernetes {
-		collectSooner(serverGCPercent)
+		collectSooner(serverGCPercent) // The heap is mostly a cache of the cluster, so collecting garbage sooner saves memory cheaply.
 	}
 	metrics := prometheus.NewRegistry()
 	c.Server.Version, c.Server.Metrics = version, metrics
-	var tables struct{ *clickhouse.DB } // opened when the address is known
+	// The server is created first, so that wrong settings fail before ClickHouse starts. It gets this empty wrapper, into which run puts
+	// the connection once ClickHouse's address is known.
+	var tables struct{ *clickhouse.DB }
 	s, err := server.New(c.Server, &tables, logger)
 	if err != nil {
 		return err
@@ -125,6 +131,8 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	if err := engine.Install(ctx, logger); err != nil {
 		return err
 	}
+	// The claim is a lock on the data directory. Through it, other tidemark commands on this machine learn the address and the password of
+	// the embedded ClickHouse.
 	claim, err := claimData(ctx, datadir.Dir(c.Data), logger)
 	if err != nil {
 		return err
@@ -137,9 +145,10 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 		logger.InfoContext(ctx, "the embedded ClickHouse needs a password", "file", datadir.Dir(c.Data).PasswordFile())
 	}
 	return c.engine().serve(ctx, "--clickhouse-listen", logger, func(ctx context.Context, address string) error {
-		defer claim.WithdrawPassword()
+		defer claim.WithdrawPassword() // Once ClickHouse has stopped, anybody could listen at its address and collect the password.
 		c.Addr = []string{address}
 		claim.Announce(address)
+		// Keep the state of the disk up to date in the server's status.
 		go func() {
 			for ctx.Err() == nil {
 				s.SetProblem("disk", c.checkDisk())
@@ -162,6 +171,7 @@ func (c *upCmd) generatesPassword() bool {
 	return checksCallers && c.Password == "" && c.PasswordFile == ""
 }
 
+// engine returns the command that runs the embedded ClickHouse.
 func (c *upCmd) engine() *clickhouseCmd {
 	return &clickhouseCmd{
 		Listen: c.ClickHouseListen, Data: datadir.Dir(c.Data).Engine(),
@@ -180,6 +190,7 @@ func (c *upCmd) checkDisk() error {
 
 // check validates the settings that neither the server nor a source checks before it runs.
 func (c *upCmd) check() error {
+	// "tidemark/tidemark" is the default of --lease.
 	if c.Server.LeaderElect || c.Server.Lease != "tidemark/tidemark" || c.Server.Advertise != "" {
 		return errors.New("up runs a single server: remove --leader-elect, --lease and --advertise (also from the environment " +
 			"and the config file), or use tidemark server")
@@ -201,7 +212,7 @@ func (c *upCmd) check() error {
 	}
 	embedded := c.engine()
 	if c.generatesPassword() {
-		embedded.Insecure = true // It gets its password when the data directory is open.
+		embedded.Insecure = true // The password is generated later, so the check must not fail for the lack of one.
 	}
 	return embedded.check("--clickhouse-listen")
 }
@@ -227,7 +238,7 @@ func (c *upCmd) loadSources(client clientFlags, monitoring monitorFlags, stdout 
 	}
 	if c.URL != nil {
 		command := sourcePrometheusCmd{prometheusFlags: c.prometheusFlags, ClusterName: c.ClusterName, monitorFlags: monitoring}
-		if !c.Kubernetes { // Otherwise that source writes the Sizings.
+		if !c.Kubernetes { // With --kubernetes, the Kubernetes source below writes the Sizings.
 			command.sizingsFlags, command.clientFlags = c.sizingsFlags, client
 			command.Kubeconfig, command.Context, command.namespaces = c.Server.Kubeconfig, c.Context, c.Namespace
 		}

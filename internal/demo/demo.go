@@ -1,6 +1,9 @@
 // Package demo implements `tidemark demo`, which runs the whole product on one machine. It starts `tidemark up` and a webhook agent as
 // child processes. Only two things are simulated: the services with their usage, and the platform, which is an HTTP handler that resizes a
 // service when the agent posts a recommendation.
+//
+// A service is one container of a workload with all its replicas. The fleet is the set of all simulated services. The agent is the
+// component that receives recommendations from the server and has them applied.
 package demo
 
 import (
@@ -40,7 +43,7 @@ var (
 	schedulesFile []byte
 )
 
-// errKeepsExiting ends a wait before its timeout.
+// errKeepsExiting says that a child process fails again and again. It makes demo.wait give up before its timeout.
 var errKeepsExiting = errors.New("it keeps exiting")
 
 // Config holds the flags of the demo.
@@ -66,22 +69,24 @@ type Config struct {
 type demo struct {
 	Config
 	screen
-	executable, library, directory string
+	executable, library, directory string // paths: this program, the embedded ClickHouse's library, the temporary directory
 	processes                      []*process
 
 	clickhouseAddress, serverAddress, httpAddress string
 
 	fleet    *fleet.Fleet
-	cluster  *cluster // nil for recorded services, whose nodes are unknown
+	cluster  *cluster // the simulated nodes; nil if --usage replays recorded services, whose nodes are unknown
 	policies *policy.Set
 	tables   *clickhouse.DB
 	client   *tidemark.Client
-	seedRows int64
-	seedTime time.Duration
+	seedRows int64         // how many rows of past usage were written at the start
+	seedTime time.Duration // how long that took
 	result   Result
-	resizing sync.Mutex // held from a resize until the incident has been notified, so that nobody sees only one of the two
+	// resizing is held while a service is resized and the incident is told of that. Otherwise the scenario could see the new limit
+	// without the notification, and make the service run out of memory again.
+	resizing sync.Mutex
 	resizes  atomic.Int64
-	incident atomic.Pointer[incident] // nil unless a service is out of memory
+	incident atomic.Pointer[incident] // the service that is out of memory and waits for its scale-up, or nil
 }
 
 // Run shows the demo until the context ends or, with Once, until an OOM-killed service has more memory. It starts the
@@ -149,6 +154,7 @@ func (d *demo) play(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// --brake limits the share of services that may scale down within an hour. It is off, so that the whole fleet is resized at once.
 	server := d.start("tidemark", "up", "--data", d.directory, "--listen", d.serverAddress, "--http-listen", d.httpAddress,
 		"--clickhouse-listen", d.clickhouseAddress, "--brake", "off", "--period", d.Period.String(), "--poll-interval", d.PollInterval.String(),
 		"--policy", d.path("policy.yaml"), "--cpu-price", "24", "--memory-price", "3")
@@ -200,7 +206,7 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 		d.start("schedules", "source", "cron", "--server", d.serverAddress, "--schedules", d.path("schedules.yaml"))
 	}
 
-	services := d.candidates(time.Now())
+	services := d.candidates(time.Now()) // the indexes of the services that can be made to run out of memory
 	if len(services) == 0 {
 		return errors.New("no service of the fleet is suitable for the out-of-memory scenario")
 	}
@@ -210,7 +216,7 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 	if d.result.Surge, err = d.surge(ctx); err != nil {
 		return err
 	}
-	if len(services) > 1 {
+	if len(services) > 1 { // Kill another service than the one that has rejected requests, if there is another.
 		services = services[1:]
 	}
 	if err := d.kill(ctx, services[0]); err != nil || d.Once {
@@ -224,7 +230,7 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 // scrape writes what the services use, a part of them at a time, until the context ends.
 func (d *demo) scrape(ctx context.Context) {
 	const parts, interval = 6, 30 * time.Second
-	var down error
+	var down error // the error of the previous write, so that each outage is printed once
 	for part := 0; ctx.Err() == nil; part = (part + 1) % parts {
 		var services []int
 		for i := part; i < len(d.fleet.Services); i += parts {
@@ -274,6 +280,7 @@ func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 		fmt.Fprint(response, "its owner has pinned the size")
 		return
 	}
+	// Store the new size in ClickHouse, as a real platform would. That is how the server learns that the resize has happened.
 	row := d.fleet.Allocation(i, received)
 	row.Size, row.Limits = model.SizeFromAPI(r.GetTarget()), model.LimitsFromAPI(r.GetTargetLimits())
 	if err := d.tables.SaveSizes(request.Context(), []model.Service{row}); err != nil {
@@ -285,12 +292,14 @@ func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 	d.resizing.Lock()
 	defer d.resizing.Unlock()
 	d.fleet.Resize(i, row.Size, row.Limits)
-	if in := d.incident.Load(); in != nil {
-		in.notify(i, scaleUp{r, received})
+	if waiting := d.incident.Load(); waiting != nil {
+		waiting.notify(i, scaleUp{r, received})
 	}
 }
 
-// isPinned reports whether the simulated platform refuses to resize a service. That has nothing to do with `tidemark pin`.
+// isPinned reports whether the simulated platform refuses to resize a service. It refuses generated services that have a certain label, so
+// that the demo shows a failed resize. Recorded services have no Workload, and are never refused. This is unrelated to the command
+// `tidemark pin`.
 func isPinned(service *fleet.Service) bool {
 	return service.Workload != nil && service.Labels[fleet.PinnedLabel] != ""
 }

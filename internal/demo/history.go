@@ -22,8 +22,8 @@ import (
 )
 
 // This file gives the demo a past, so that the console has charts and changes to show from the start. For a generated fleet, it replays the
-// last 8 days through the real recommender, and stores the usage, the recommendations and the resizes. Usage is kept in slots of ten
-// minutes.
+// last 8 days through the real recommender, and stores the usage, the recommendations and the resizes. A service is one container of a
+// workload, and the fleet is all simulated services. Usage is kept in slots, each of which sums up ten minutes of one service.
 
 const (
 	slotsPerDay = int(24 * time.Hour / recommender.SlotLength)
@@ -34,15 +34,16 @@ const (
 // past is what the tables would hold about services if Tidemark had been running for a week.
 type past struct {
 	sizes           []model.Service
-	signals         []model.Sample
-	settings        []model.Setting
-	totals          map[time.Time]map[string]clickhouse.Totals // by hour and tenant
+	signals         []model.Sample                             // OOM kills and thrashing
+	settings        []model.Setting                            // the memory settings of databases, such as shared_buffers
+	totals          map[time.Time]map[string]clickhouse.Totals // by hour and by tenant, which is the namespace here
 	recommendations []*tidemarkv1.Recommendation
 }
 
 func newPast() *past { return &past{totals: map[time.Time]map[string]clickhouse.Totals{}} }
 
-// saveHistory writes the last 8 days. Recorded services keep the sizes that they really had.
+// saveHistory writes the last 8 days. Services that were loaded from a recording (--usage) keep the sizes that they really had. Generated
+// services are resized as the recommender would have resized them.
 func (d *demo) saveHistory(ctx context.Context) (err error) {
 	now := time.Now()
 	if d.Usage != "" {
@@ -50,7 +51,8 @@ func (d *demo) saveHistory(ctx context.Context) (err error) {
 	} else {
 		err = d.saveReplay(ctx, now)
 	}
-	// Charts draw the current slot from samples, and would have a gap up to the start of the demo.
+	// The console draws the ten minutes that are not over yet from raw samples. Without these, its charts would have a gap before the start
+	// of the demo.
 	for at := now.Truncate(recommender.SlotLength); err == nil && at.Before(now); at = at.Add(time.Minute) {
 		err = d.fleet.Scrape(ctx, d.tables, at, d.fleet.All()...)
 	}
@@ -63,8 +65,8 @@ func (d *demo) saveHistory(ctx context.Context) (err error) {
 }
 
 func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
-	// The past of all batches is saved together at the end. The server reads new recommendations in the order of their revisions, and would
-	// miss older ones that a later batch added.
+	// Usage is saved batch by batch, and everything else together at the end. The running server reads new recommendations in the order of
+	// their revisions, which are timestamps. After it has read those of one batch, it would miss the older ones of the next.
 	p := newPast()
 	for batch := range slices.Chunk(d.fleet.All(), 250) {
 		usage := map[string][]recommender.Slot{}
@@ -85,10 +87,10 @@ func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
 }
 
 // replay takes a service through the last 8 days, and returns its usage. From the second day on, the recommender evaluates the service, and
-// its targets are applied. Every 40th service is never evaluated here, so that the server's first evaluation of the fleet has something to
-// change.
+// the service is resized to the decision's target, which is the size to apply now. The recommender's input is h, whose clock advances one
+// slot at a time. Every 40th service is never evaluated here, so that the server's first evaluation of the fleet has something to change.
 func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time) []recommender.Slot {
-	service, isNew := &f.Services[i], i%40 == 39
+	service, isNeverEvaluated := &f.Services[i], i%40 == 39
 	rules := policyFor(policies, service)
 	h := recommender.History{Now: now.Add(-recommender.Window).Truncate(recommender.SlotLength)}
 	h.Pods = model.PodsOf(service.Workload)
@@ -106,8 +108,8 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 	}
 	recordSize()
 	var (
-		last      recommender.Decision
-		published *tidemarkv1.Recommendation
+		last      recommender.Decision       // of the previous evaluation
+		published *tidemarkv1.Recommendation // the latest recommendation that will be stored
 	)
 	for start := h.Now; start.Before(now); start = start.Add(recommender.SlotLength) {
 		slot := f.Slot(i, start)
@@ -116,14 +118,16 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 		if start.Equal(start.Truncate(time.Hour)) {
 			p.addTotals(service.Name, slot, h.Current, cmp.Or(last.Recommended, h.Current))
 		}
-		if isNew || now.Sub(h.Now) < time.Minute {
+		if isNeverEvaluated || now.Sub(h.Now) < time.Minute {
 			continue
 		}
+		// An OOM kill or thrashing leads to an evaluation at once. Otherwise the service is evaluated every six hours after its first day,
+		// and adding i spreads the services over that time.
 		switch limit := h.Limits.MemoryBytes; {
 		case slot.MemoryBytes >= limit:
 			p.signals = append(p.signals, sampleOf(service, model.MetricMemoryKill, h.Now, slot.MemoryBytes))
 			h.Signals = append(h.Signals, recommender.Signal{Time: h.Now, Kill: true, MemoryBytes: slot.MemoryBytes})
-		case service.Demand(0, h.Now).HotBytes > float64(slot.CacheBytes):
+		case service.Demand(0, h.Now).HotBytes > float64(slot.CacheBytes): // Its page cache is too small, so it thrashes.
 			p.signals = append(p.signals, sampleOf(service, model.MetricMemoryPressure, h.Now, limit))
 			h.Incidents = append(h.Incidents, recommender.Incident{Kind: recommender.IncidentThrashing, Time: h.Now, MemoryBytes: limit})
 		case len(h.Usage) <= slotsPerDay || (len(h.Usage)+i)%slotsPerEvaluation != 0:
@@ -137,7 +141,7 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 			published, p.recommendations = next, append(p.recommendations, next)
 		}
 		last = decision
-		if decision.Changes() && !isPinned(service) {
+		if decision.Changes() && !isPinned(service) { // The simulated platform refuses to resize a pinned service.
 			h.Now = h.Now.Add(time.Second)
 			f.Resize(i, decision.Target, decision.TargetLimits)
 			recordSize()
@@ -192,6 +196,7 @@ func sampleOf(service *fleet.Service, metric string, at time.Time, bytes int64) 
 	return model.Sample{Service: service.Name, Replica: service.Replicas()[0], Metric: metric, Time: at, Value: float64(bytes)}
 }
 
+// toAPI converts a decision of the recommender into the recommendation that the server would have stored at that time.
 func toAPI(service *fleet.Service, p *recommender.Policy, d *recommender.Decision, at time.Time) *tidemarkv1.Recommendation {
 	r := &tidemarkv1.Recommendation{
 		Service: service.Name, Labels: service.Labels, Workload: service.Workload, Policy: p.Name,

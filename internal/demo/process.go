@@ -22,19 +22,20 @@ import (
 type process struct {
 	name  string
 	pid   atomic.Int64
-	exits atomic.Int64
+	exits atomic.Int64 // how often it has ended without being stopped
 	stop  context.CancelFunc
 	done  chan struct{}
 }
 
-// start runs a command until the demo ends.
+// start runs this program with some arguments in the background, and restarts it whenever it exits, until stopAll is called.
 func (d *demo) start(name string, args ...string) *process {
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &process{name: name, stop: cancel, done: make(chan struct{})}
 	d.processes = append(d.processes, p)
 	go func() {
 		defer close(p.done)
-		// On Linux the child process is killed when this thread ends, so a demo that is killed leaves no process behind.
+		// On Linux, diesWithParent has the kernel kill the child when the thread that started it ends, so a demo that is killed leaves no
+		// process behind. Locking the thread keeps Go from ending it earlier.
 		runtime.LockOSThread()
 		for ctx.Err() == nil {
 			err := d.runOnce(ctx, p, args)
@@ -73,7 +74,8 @@ func (d *demo) runOnce(ctx context.Context, p *process, args []string) error {
 // the user's own server.
 func (d *demo) environment() []string {
 	kept := slices.DeleteFunc(os.Environ(), func(variable string) bool { return strings.HasPrefix(variable, "TIDEMARK_") })
-	// On macOS, only HOME says where the config file is.
+	// The config file is looked for under XDG_CONFIG_HOME, or on macOS under HOME, so both point to the demo's directory. The new HOME also
+	// hides the cache with the library of the embedded ClickHouse, so CHDB_LIB_PATH names that library.
 	return append(kept, "XDG_CONFIG_HOME="+d.directory, "HOME="+d.directory, "CHDB_LIB_PATH="+d.library)
 }
 
@@ -99,7 +101,8 @@ func (d *demo) stopAll() {
 	}
 }
 
-// chooseAddresses takes the addresses of the flags. For the others, it takes the default ports where they are free, and otherwise any.
+// chooseAddresses decides where the server, the console and ClickHouse will listen. An address that the user has given in a flag is used as
+// it is. Otherwise the default port is used if it is free, or else any free port.
 func (d *demo) chooseAddresses() error {
 	type endpoint struct {
 		flag, asked, defaultPort string
@@ -110,7 +113,8 @@ func (d *demo) chooseAddresses() error {
 		{"--http-listen", d.HTTPListen, "8434", &d.httpAddress},
 		{"--clickhouse-listen", d.ClickHouseListen, "9000", &d.clickhouseAddress},
 	}
-	// Those with a flag go first, because a flag may name the default port of another.
+	// Endpoints with a flag go first, because a flag may name the default port of another endpoint. The descending order puts empty strings
+	// last.
 	slices.SortStableFunc(endpoints, func(a, b endpoint) int { return strings.Compare(b.asked, a.asked) })
 	for _, e := range endpoints {
 		listener, err := d.listen(e.asked, e.defaultPort)
@@ -126,7 +130,7 @@ func (d *demo) chooseAddresses() error {
 	return nil
 }
 
-// listen listens on the address that was asked for, which may be empty.
+// listen listens on the address that the user has asked for. If that is empty, it tries the default port, and then takes any free one.
 func (d *demo) listen(asked, defaultPort string) (net.Listener, error) {
 	if asked != "" {
 		host, _, _ := net.SplitHostPort(asked)

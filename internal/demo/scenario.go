@@ -16,6 +16,9 @@ import (
 
 // This file has the part of the demo in which a service runs out of memory. The demo writes the signal (an OOM kill, or requests rejected
 // for lack of memory) into ClickHouse, and measures how long it takes until the agent posts a larger size.
+//
+// A service is one container of a workload, and is named here by its index in d.fleet, the list of all simulated services. The agent is the
+// Tidemark component that posts each new recommendation to the demo's HTTP handler, which then resizes the simulated service.
 
 // Result is what --json prints. Except for Surge, it describes the service that rejected requests.
 type Result struct {
@@ -27,16 +30,16 @@ type Result struct {
 	SignalToAgentMillis int64            `json:"signal_to_agent_ms"`
 	Stages              Stages           `json:"stages"`
 	PollIntervalMillis  int64            `json:"poll_interval_ms"`
-	SeedRows            int64            `json:"seed_rows"`
-	SeedMillis          int64            `json:"seed_ms"`
-	Surge               *Surge           `json:"surge,omitempty"`
+	SeedRows            int64            `json:"seed_rows"`       // rows of past usage that the demo wrote at its start
+	SeedMillis          int64            `json:"seed_ms"`         // how long that took
+	Surge               *Surge           `json:"surge,omitempty"` // the part of the demo in which a service runs out of CPU
 }
 
 // Stages says when something was done, in milliseconds since the signal was sent.
 type Stages struct {
-	Inserted  int64 `json:"inserted_ms"`
-	Evaluated int64 `json:"evaluated_ms"`
-	Agent     int64 `json:"agent_ms"`
+	Inserted  int64 `json:"inserted_ms"`  // ClickHouse has stored the signal
+	Evaluated int64 `json:"evaluated_ms"` // the server has computed the new size
+	Agent     int64 `json:"agent_ms"`     // the agent has posted it
 }
 
 const (
@@ -44,7 +47,8 @@ const (
 	killInterval = time.Minute
 )
 
-// failure is what happens to a service that runs out of memory.
+// failure is what happens to a service that runs out of memory. It has the text to print, the metric that signals the failure, and the
+// reason code that the resulting recommendation will have.
 type failure struct{ text, metric, reason string }
 
 var (
@@ -77,12 +81,14 @@ func (in *incident) notify(service int, up scaleUp) {
 }
 
 // candidates returns the services that the demo may run out of memory. Those are the ones that are sure to get more memory, except for the
-// service that demonstrates thrashing.
+// service that demonstrates thrashing, which is the one with HotBytes. Sidecars are left out, and so are services whose memory limit
+// differs from their request.
 func (d *demo) candidates(now time.Time) []int {
 	return slices.DeleteFunc(d.fleet.All(), func(i int) bool {
 		service, limit := &d.fleet.Services[i], d.fleet.MemoryLimit(i)
 		p, used := policyFor(d.policies, service), d.fleet.Use(i, 0, now)
 		_, isSidecar := model.MainService(service.Name, service.Workload)
+		// The simulated platform refuses to resize a pinned service.
 		isNeverResized := isPinned(service) || p.Modes.Memory == recommender.ModeObserveOnly
 		hasUnsuitableUsage := used.MemoryBytes == 0 || used.Refuses || used.HotBytes > 0
 		isNearMaximum := limit > 200<<30 // Scale-ups stop at 256Gi.
@@ -100,7 +106,7 @@ func (d *demo) kill(ctx context.Context, i int) error {
 		used := from + (float64(limit)-from)*step/steps
 		d.fleet.FillMemory(i, used)
 		d.say(dim, "  it uses %s of %s", memory(int64(used)), memory(limit))
-		_ = d.fleet.Scrape(ctx, d.tables, time.Now(), i) // scrape reports outages
+		_ = d.fleet.Scrape(ctx, d.tables, time.Now(), i) // The demo's regular scrapes already print an outage.
 		ctxtime.Sleep(ctx, fillTime/steps)
 	}
 	_, err := d.runOutOfMemory(ctx, i, oomKill)
@@ -122,34 +128,35 @@ func (d *demo) keepKilling(ctx context.Context, services []int) {
 
 // runOutOfMemory has a service fail at its memory limit, and waits for its new size.
 func (d *demo) runOutOfMemory(ctx context.Context, i int, how failure) (Result, error) {
-	in := &incident{failure: how, service: i, scaleUps: make(chan scaleUp, 1)}
-	d.incident.Store(in)
+	pending := &incident{failure: how, service: i, scaleUps: make(chan scaleUp, 1)}
+	d.incident.Store(pending)
 	defer d.incident.Store(nil)
 
-	var failedAt int64
+	var failedLimit int64 // the memory limit for which the signal was last sent, or 0
 	var sent, inserted time.Time
 	err := d.wait(ctx, "the service is scaled up", func() error {
+		// The HTTP handler holds this lock while it raises the limit and calls notify, so both are seen together.
 		d.resizing.Lock()
-		limit, answered := d.fleet.MemoryLimit(i), len(in.scaleUps) > 0
+		limit, answered := d.fleet.MemoryLimit(i), len(pending.scaleUps) > 0
 		d.resizing.Unlock()
-		if answered && failedAt > 0 {
+		if answered && failedLimit > 0 {
 			return nil
 		}
 		// The signal is sent once for each limit. It is sent again if the service was resized for another reason in the meantime.
-		if limit != failedAt {
+		if limit != failedLimit {
 			sent = time.Now()
-			if err := d.signal(ctx, in, limit, sent); err != nil {
+			if err := d.signal(ctx, pending, limit, sent); err != nil {
 				return err
 			}
-			failedAt, inserted = limit, time.Now()
+			failedLimit, inserted = limit, time.Now()
 		}
 		return errors.New("the agent has not posted a larger size")
 	})
 	if err != nil {
 		return Result{}, err
 	}
-	d.fleet.FillMemory(i, 1.02*float64(failedAt))
-	return d.showScaleUp(<-in.scaleUps, sent, inserted), nil
+	d.fleet.FillMemory(i, 1.02*float64(failedLimit)) // From now on it uses a little more than its old limit.
+	return d.showScaleUp(<-pending.scaleUps, sent, inserted), nil
 }
 
 // signal writes what an exporter would when the first replica runs out of memory.

@@ -15,7 +15,8 @@ const AgentFieldManager = "tidemark-agent"
 // EventSource is the source of all of Tidemark's Events, so that one field selector lists them.
 const EventSource = "tidemark"
 
-// OptOutAnnotation on a workload keeps the agent away from it, unless its value is "false". It also counts as a label.
+// OptOutAnnotation on a workload forbids the agent to change that workload, unless its value is "false". A label of this name has the same
+// effect.
 const OptOutAnnotation = "tidemark.dev/opt-out"
 
 // OptsOut reports whether any of some annotations or labels forbid changes.
@@ -45,7 +46,7 @@ func DeletesVolumes(set *appsv1.StatefulSet) bool {
 	return retention != nil && retention.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType && len(set.Spec.VolumeClaimTemplates) > 0
 }
 
-// DescribeKeptVolumes says why a workload keeps its replicas.
+// DescribeKeptVolumes returns the message for a workload that is not scaled down to target replicas, because that would delete volumes.
 func DescribeKeptVolumes(replicas, target int32) string {
 	return fmt.Sprintf(`it keeps %d replicas instead of %d, as the volumes of the others would be deleted: allow that with the annotation %s: "true", `+
 		"or leave replicas out of its policy", replicas, target, volumesAnnotation)

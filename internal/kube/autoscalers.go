@@ -29,13 +29,14 @@ const (
 	ReplicasMetric = "tidemark-replicas"
 )
 
-// KEDA puts the index of the trigger before the name.
+// replicasMetric matches ReplicasMetric in the HorizontalPodAutoscaler that KEDA makes. KEDA puts the index of the trigger before the name,
+// as in "s0-tidemark-replicas".
 var replicasMetric = regexp.MustCompile(`^s\d+-` + ReplicasMetric + `$`)
 
 // IsReplicasMetric reports whether a metric of a HorizontalPodAutoscaler is ReplicasMetric.
 func IsReplicasMetric(name string) bool { return replicasMetric.MatchString(name) }
 
-// Autoscaler is what sources and agents need to know of a HorizontalPodAutoscaler.
+// Autoscaler is what Tidemark needs to know of a HorizontalPodAutoscaler.
 type Autoscaler struct {
 	Name    string
 	Follows bool // it has ReplicasMetric among its metrics, so it takes the replicas from Tidemark
@@ -45,8 +46,8 @@ type Autoscaler struct {
 	Tolerance                float64 // for scale-ups; 0 if it has none of its own
 
 	Targets      []Target
-	OtherMetrics []string // the names of those beside the Targets
-	ScaledObject string   // from which KEDA has made it
+	OtherMetrics []string // the names of its metrics that are not in Targets
+	ScaledObject string   // the name of the KEDA ScaledObject that owns it, or ""
 }
 
 // Target is the usage of CPU or memory that an autoscaler aims at.
@@ -55,28 +56,29 @@ type Target struct {
 	Container string // empty for the whole pod
 	Index     int    // among the autoscaler's metrics; 0 if that is unknown
 
-	IsPercent bool  // of the request
+	IsPercent bool  // Amount is a percentage of the request
 	Amount    int64 // the percentage, millicores or bytes; 0 if it is unknown
 }
 
+// counts reports whether the usage of a container counts toward the target.
 func (t Target) counts(container string) bool { return t.Container == "" || t.Container == container }
 
-// KEDAPrefix comes before the name of a ScaledObject in that of its HorizontalPodAutoscaler, unless its owner has chosen another.
+// KEDAPrefix begins the default name of the HorizontalPodAutoscaler that KEDA makes: the ScaledObject "web" gets "keda-hpa-web".
 const KEDAPrefix = "keda-hpa-"
 
-// ReadAutoscaler reads a HorizontalPodAutoscaler. It relies on the API server, which gives one without metrics a metric for the
-// utilization of CPU.
+// ReadAutoscaler reads a HorizontalPodAutoscaler. The object must come from the API server, which adds the default metric for CPU
+// utilization if the manifest has no metrics.
 func ReadAutoscaler(hpa *autoscalingv2.HorizontalPodAutoscaler) Autoscaler {
 	a := Autoscaler{Name: hpa.Name, MinReplicas: ptr.Deref(hpa.Spec.MinReplicas, 1), MaxReplicas: hpa.Spec.MaxReplicas}
 	if owner := metav1.GetControllerOf(hpa); owner != nil && owner.Kind == "ScaledObject" {
 		a.ScaledObject = owner.Name
 	}
 	for i, metric := range hpa.Spec.Metrics {
-		switch one := metric.ContainerResource; {
+		switch ofContainer := metric.ContainerResource; {
 		case metric.Resource != nil:
 			a.addTarget(Target{Resource: metric.Resource.Name, Index: i}, metric.Resource.Target)
-		case one != nil:
-			a.addTarget(Target{Resource: one.Name, Container: one.Container, Index: i}, one.Target)
+		case ofContainer != nil:
+			a.addTarget(Target{Resource: ofContainer.Name, Container: ofContainer.Container, Index: i}, ofContainer.Target)
 		case metric.External != nil:
 			a.AddOtherMetric(metric.External.Metric.Name)
 		default:
@@ -94,7 +96,8 @@ func (a *Autoscaler) AddOtherMetric(name string) {
 	a.OtherMetrics, a.Follows = append(a.OtherMetrics, name), a.Follows || IsReplicasMetric(name)
 }
 
-// addTarget prefers an averageValue, as the controller does if a target has both fields.
+// addTarget adds a target with the amount in spec. If spec has both averageValue and averageUtilization, the first counts, as it does for
+// Kubernetes' controller.
 func (a *Autoscaler) addTarget(t Target, spec autoscalingv2.MetricTarget) {
 	switch {
 	case spec.AverageValue == nil:
@@ -111,7 +114,7 @@ func (a *Autoscaler) addBehavior(behavior *autoscalingv2.HorizontalPodAutoscaler
 	if up := behavior.ScaleUp; up != nil && up.Tolerance != nil {
 		a.Tolerance = up.Tolerance.AsApproximateFloat64()
 	}
-	// With one direction turned off, the targets no longer say how many replicas there would be.
+	// With one direction turned off, the targets no longer say how many replicas there would be. So their amounts are marked as unknown.
 	for _, rules := range []*autoscalingv2.HPAScalingRules{behavior.ScaleUp, behavior.ScaleDown} {
 		if rules != nil && ptr.Deref(rules.SelectPolicy, "") == autoscalingv2.DisabledPolicySelect {
 			for i := range a.Targets {
@@ -127,7 +130,7 @@ func (a Autoscaler) ScalesBy(resource corev1.ResourceName, container string) boo
 	return slices.ContainsFunc(a.Targets, func(t Target) bool { return t.IsPercent && t.Resource == resource && t.counts(container) })
 }
 
-// ReadsMemory reports whether any of some autoscalers goes by the working set of a container.
+// ReadsMemory reports whether any of some autoscalers scales by a container's memory usage as a percentage of its request.
 func ReadsMemory(autoscalers []Autoscaler, container string) bool {
 	return slices.ContainsFunc(autoscalers, func(a Autoscaler) bool { return a.ScalesBy(corev1.ResourceMemory, container) })
 }
@@ -142,6 +145,8 @@ func (a Autoscaler) targetsFor(container string) *recommender.Autoscaler {
 			seen.HasOtherMetrics = true
 			continue
 		}
+		// Choose one of four fields: a percentage or an absolute value, for the whole pod or for this container alone (Own). A field that
+		// is still 0 takes the amount, and otherwise keeps the lower of the two.
 		percent, value := &targets.Percent, &targets.Value
 		if t.Container != "" {
 			percent, value = &targets.OwnPercent, &targets.OwnValue
@@ -171,6 +176,7 @@ func (a Autoscaler) cpuIndex(container string) int {
 		if slices.ContainsFunc(a.OtherMetrics, func(name string) bool { return strings.HasPrefix(name, prefix) }) {
 			continue
 		}
+		// This index belongs to one of a.Targets. Return it once the nth targets before ours have been passed.
 		if nth--; nth < 0 {
 			return index
 		}
@@ -197,7 +203,7 @@ func AutoscalerLabels(autoscalers []Autoscaler, container string, previous map[s
 		}
 	}
 	labels := map[string]string{labelname.Autoscaler: first.Name, labelname.AutoscaledBy: strings.Join(by, ",")}
-	if !slices.ContainsFunc(autoscalers, func(a Autoscaler) bool { return !a.Follows }) {
+	if !slices.ContainsFunc(autoscalers, func(a Autoscaler) bool { return !a.Follows }) { // All of them follow Tidemark.
 		labels[labelname.AutoscalerFollows] = "true"
 	}
 	if len(autoscalers) == 1 {

@@ -12,8 +12,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Many programs need more CPU to start than to run. So the agent's admission webhook can give a new pod extra CPU, which is called a boost,
-// and the agent takes it back in place once the pod is ready. This file reads the annotations of a pod that record a boost.
+// Many programs need more CPU to start than to run. So the admission webhook of Tidemark's agent, the component that resizes pods, can give
+// a new pod extra CPU, which is called a boost, and the agent takes it back in place once the pod is ready. This file reads the annotations
+// of a pod that record a boost.
 
 // BoostPrefix and the name of a container form the annotation of a pod that holds the container's Boost.
 const BoostPrefix = "boost.tidemark.dev/"
@@ -38,7 +39,8 @@ func IsBoostKept(pod *corev1.Pod, now time.Time) bool {
 	return until.After(now) && slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool { return entry.Subresource == "resize" })
 }
 
-// Boost records the CPU that the webhook has given a container for its start, in millicores. It is no part of the service's size.
+// Boost records the CPU that the webhook has given a container for its start, in millicores. Tidemark leaves it out when it reports the
+// container's size.
 //
 // The webhook writes the annotation. The agent removes it once the kubelet has granted other CPU, or adds BoostKeptAnnotation if
 // the kubelet refuses that.
@@ -52,8 +54,8 @@ type Boost struct {
 
 	// Seconds is how long the boost stays after the pod has become ready.
 	Seconds int64 `json:"seconds,omitempty"`
-	// IsForMove says that the pod's predecessor was evicted to get this CPU. The pod may wait for a node with it, and keeps it as
-	// temporary CPU.
+	// IsForMove says that the extra CPU is for a surge of load. The agent has evicted an earlier pod to get this CPU, and this pod replaces
+	// it. This pod may wait for a node with that much CPU, and keeps the CPU after its start, as CPU that was added for the surge.
 	IsForMove bool `json:"forMove,omitempty"`
 }
 
@@ -62,8 +64,8 @@ const maxBoostSeconds = int64(recommender.StartTime / time.Second)
 
 // ReadBoost returns the boost of a container from its pod's annotations, or nil if there is none that the webhook could have written.
 //
-// A team can write the annotation too. Sources report Request and Limit as the size of the service, and the agent resizes the pod to them,
-// so they must not be more than the pod was admitted with.
+// Whoever owns the pod can write the annotation too. Tidemark takes Request and Limit for the container's real size, and the agent resizes
+// the pod to them. A forged annotation could thus gain CPU, so they must not be more than the pod was admitted with.
 func ReadBoost(annotations map[string]string, container string) *Boost {
 	text, ok := annotations[BoostPrefix+container]
 	if !ok {
@@ -88,22 +90,23 @@ func (b *Boost) endsByLowering() bool {
 	return b.Request <= b.Limit && b.Limit <= b.BoostedLimit
 }
 
-// IsIn reports whether a container still has the boost, which may be nil.
+// IsIn reports whether a container's resources still have the boosted request and limit. It is false for a nil boost.
 func (b *Boost) IsIn(r Resources) bool {
 	return b != nil && r.CPURequest == b.BoostedRequest && r.CPULimit == b.BoostedLimit
 }
 
-// ActiveBoost returns the boost in the spec of a pod's container, or nil.
+// ActiveBoost returns the boost of a container if the pod's spec still has the boosted CPU, and otherwise nil.
 func ActiveBoost(pod *corev1.Pod, container *corev1.Container) *Boost {
 	boost := ReadBoost(pod.Annotations, container.Name)
 	if boost == nil || !boost.IsIn(ResourcesOf(&container.Resources)) {
 		return nil
 	}
-	if _, isKept := BoostKeptUntil(pod.Annotations); isKept {
+	if _, isKept := BoostKeptUntil(pod.Annotations); isKept { // The kubelet has refused to end it.
 		return boost
 	}
-	// Some pods record neither the end of their boost nor a refusal, as when the agent may not patch them. Temporary CPU for a later surge
-	// of load may happen to have the same amounts as the boost. So the boost counts as over once anybody has resized the container's CPU.
+	// The annotation can outlast the boost, as when the agent lacks the permission to patch pods. If the agent later adds CPU for a surge
+	// of load, the amounts may happen to equal those of the boost. So the boost counts as over once anybody has resized the container's
+	// CPU.
 	for _, entry := range pod.ManagedFields {
 		if entry.Subresource != "resize" || entry.FieldsV1 == nil {
 			continue

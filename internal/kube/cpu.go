@@ -14,7 +14,7 @@ import (
 const (
 	// DefaultCPUPeriod is the period in which the kernel enforces a CPU limit, unless the kubelet sets another.
 	DefaultCPUPeriod = 100 * time.Millisecond
-	// MaxCPUSignalAge is for how long a source tries to write a signal of CPU.
+	// MaxCPUSignalAge is how long the component that measures a container keeps trying to send such a signal.
 	MaxCPUSignalAge = time.Hour
 
 	// Usage above this share of a limit shows that the limit is out of date, or not enforced.
@@ -35,7 +35,7 @@ func (r Resources) HasMoreCPU(other recommender.CPU) bool {
 	return other.RequestMillis > 0 && r.CPURequest > other.RequestMillis || other.LimitMillis > 0 && r.CPULimit > other.LimitMillis
 }
 
-// IsSizedByVPA reports whether the annotations of a pod show that a VerticalPodAutoscaler has applied its sizes. One in the mode Off
+// IsSizedByVPA reports whether the annotations of a pod show that a VerticalPodAutoscaler has applied its sizes. A VPA in the mode Off
 // leaves no annotations, unless it has a startup boost, which changes only CPU.
 func IsSizedByVPA(annotations map[string]string) bool {
 	updates := annotations["vpaUpdates"]
@@ -48,7 +48,7 @@ func IsSizedByVPA(annotations map[string]string) bool {
 		}
 	}
 	// VPA ends a startup boost with a resize in place, and removes the boost's annotation. A pod that was both admitted with other CPU and
-	// resized may therefore only have had a boost, which says nothing about the mode.
+	// resized may therefore only have had a boost, which says nothing about the mode. So exactly one of the two must have happened.
 	wasAdmitted, wasResized := strings.Contains(updates, "cpu request"), annotations["vpaInPlaceUpdated"] == "true"
 	return wasAdmitted != wasResized
 }
@@ -57,15 +57,15 @@ func IsSizedByVPA(annotations map[string]string) bool {
 type CPULoad struct {
 	From, To           time.Time
 	Cores              float64
-	Throttled, Stalled float64 // shares of wall time, as in recommender.CPUSample
+	Throttled, Stalled float64 // shares of wall time: stopped at its limit, and waiting for a CPU of the node
 }
 
 // CPUWatch finds the shortages of CPU of one container, across its resizes. The zero value is ready for SetSize.
 type CPUWatch struct {
 	detector         recommender.CPUDetector
-	size, previous   recommender.CPU
-	earliest, latest time.Time // the last resize took effect between these
-	validFrom        time.Time // a load that began earlier is ignored
+	size, previous   recommender.CPU // the request and the limit after and before the last resize
+	earliest, latest time.Time       // the last resize took effect between these
+	validFrom        time.Time       // a load that began earlier is ignored
 }
 
 // SetSize sets the container's current CPU. If that differs from the last size, the resize took effect at some time between earliest and
@@ -76,6 +76,8 @@ func (w *CPUWatch) SetSize(size recommender.CPU, earliest, latest time.Time) {
 	case recommender.CPU{}:
 		w.size = size
 	default:
+		// Only one previous size is remembered, and sinceResize assumes that no higher limit was in force during a load. If the size that
+		// is forgotten now had a higher limit, ignore the loads that may have run under it.
 		if w.previous.LimitMillis > w.size.LimitMillis { // Add relies on the previous limit being the highest before this one.
 			w.IgnoreBefore(w.latest)
 		}
@@ -90,10 +92,11 @@ func (w *CPUWatch) IgnoreBefore(t time.Time) {
 	}
 }
 
-// Add takes the newest load, and returns a signal if one is due.
+// Add takes the newest load. If the container is short of CPU and the server should be told now, it returns the signal and true.
 func (w *CPUWatch) Add(load CPULoad) (recommender.Incident, bool) {
 	limit := cores(w.size.LimitMillis)
-	if load.From.Before(w.validFrom) || limit > 0 && load.Cores > maxLimitUsage*limit {
+	isLimitOutdated := limit > 0 && load.Cores > maxLimitUsage*limit
+	if load.From.Before(w.validFrom) || isLimitOutdated {
 		return recommender.Incident{}, false
 	}
 	if load.From.Before(w.latest) {
@@ -114,18 +117,23 @@ func (w *CPUWatch) sinceResize(load CPULoad) CPULoad {
 	if old == limit {
 		return load
 	}
-	if old == 0 || old > limit { // Only a throttled period is sure to have used the whole of the lower limit.
+	// The limit was added or lowered, so the usage may be from before that. Only in a throttled period is the container sure to have
+	// used all of the new limit.
+	if old == 0 || old > limit {
 		load.Cores = min(load.Cores, load.Throttled*limit)
 		return load
 	}
-	// longest is the largest share of the time for which the old limit can have been in force. With a larger share, the container could not
-	// have used as much CPU. Any throttling beyond that share was at the new limit. This needs no clock, so it also holds if the resize has
-	// not reached the cgroup.
+	// The limit was raised. longest is the largest share of the time for which the old limit can have been in force. For example, with
+	// limits of 1 and then 2 cores and an average usage of 1.75, that is a quarter. With a larger share, the container could not have used
+	// as much CPU. Any throttling beyond that share was at the new limit. This needs no clock, so it also holds if the resize has not
+	// reached the cgroup.
 	longest := max(0, (limit-load.Cores)/(limit-old))
 	load.Throttled -= longest
 	if load.Throttled < minProvenThrottling {
 		return CPULoad{}
 	}
+	// shortest is the share of the time that certainly passed before the resize. The usage after the resize is at least what remains if the
+	// container used all of the old limit for that share. It is also at least what the throttling at the new limit proves.
 	shortest := min(max(0, w.earliest.Sub(load.From).Seconds()/load.To.Sub(load.From).Seconds()), longest)
 	load.Cores = max((load.Cores-shortest*old)/(1-shortest), limit*load.Throttled/(1-longest))
 	return load

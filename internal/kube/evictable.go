@@ -10,8 +10,8 @@ import (
 )
 
 // This file finds out whether a node autoscaler, Karpenter or the Cluster Autoscaler, may evict the pods of a workload in order to remove
-// their node. The recommender learns that from the label labelname.EvictableBy. It matters because the autoscaler may remove the capacity
-// that a smaller request frees, so that a later raise finds no room.
+// their node. The recommender learns that from the label labelname.EvictableBy on Tidemark's record of each container, which is called a
+// service. It matters because the autoscaler may remove the capacity that a smaller request frees, so that a later raise finds no room.
 
 // ScaleDownCandidateTaint is on a node that the Cluster Autoscaler finds unneeded. It is the only sign on a node that the Cluster
 // Autoscaler manages it.
@@ -37,7 +37,7 @@ func EvictorOf(node *corev1.Node) string {
 	return ""
 }
 
-// ForbiddenEvictors returns the node autoscalers that the annotations of a pod keep away for good. Each heeds only its own annotation.
+// ForbiddenEvictors returns the node autoscalers that may never evict a pod with these annotations. Each heeds only its own annotation.
 func ForbiddenEvictors(annotations map[string]string) (evictors []string) {
 	if annotations[DoNotDisruptAnnotation] == "true" {
 		evictors = append(evictors, labelname.Karpenter)
@@ -48,10 +48,11 @@ func ForbiddenEvictors(annotations map[string]string) (evictors []string) {
 	return evictors
 }
 
-// evictor returns the node autoscaler that may evict one of the workload's pods, or "". previous are the service's labels so far.
+// evictor returns the node autoscaler that may evict one of the workload's pods, or "". previous are the labels that were last reported for
+// the service. If the pods differ, max picks the same name whatever their order, and prefers any name to "".
 //
-// While a pod has no node, the previous value still counts. Otherwise each restart of a single replica would change the label twice, and
-// each change makes a new revision of the recommendation.
+// While a pod has no node, or the workload has no pods, the previous value still counts. Otherwise each restart of a single replica would
+// change the label twice, and each change makes a new revision of the recommendation.
 func (w *Workload) evictor(previous map[string]string) (evictor string) {
 	if model.KindName(w.Kind) == "DaemonSet" || w.RunsJobs() {
 		return "" // Their pods end with their node or by themselves, and are never moved for their size.

@@ -15,12 +15,14 @@ import (
 )
 
 // This file turns the facts about a workload's pods into labels of its services. A service is one container of the workload. The labels
-// carry to the recommender what usage does not show, such as that the pods have data. The package labelname describes each label.
+// carry to the recommender what usage does not show, such as that the pods are stateful ("have data"). The package labelname describes each
+// label. A source is the component that reads workloads, from the API server or from Prometheus, and reports their services.
 //
 // Many functions take the labels that the service has had so far, as previous. A fact keeps its previous value while there is no pod to
 // read it from, because each change of a label makes a new revision of the recommendation.
 //
-// An init container "follows" the main container if it was declared with the same size, and so is resized with it: see FollowingInit.
+// An init container "follows" the main container if it was declared with the same size, and so is resized with it. Arrays of two are
+// indexed by size.CPU and size.Memory.
 
 // podLabels returns the labels for the services of all containers, and the labels that only the main container's service gets. A workload
 // without pods keeps its previous labels for being stateful and for its priority.
@@ -36,7 +38,11 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 		facts.MemorySetting = cmp.Or(p.MemorySetting, facts.MemorySetting)
 		facts.Priority = cmp.Or(p.Priority, facts.Priority)
 	}
+	// People can state in an annotation or a label how much memory their database or runtime is configured to use. A statement on the
+	// workload wins over one on its pods.
 	stated := cmp.Or(w.MemorySetting, w.Team.Values[memorySetting], facts.MemorySetting, w.PodsTeam().Values[memorySetting])
+	// CopiedTo names the workload that gets this one's template after a canary release. The other two are dates until which it counts that
+	// a pod was large for its node, or was stateless on a node with a stateful pod.
 	all = map[string]string{
 		labelname.CopiedTo:         w.CopiedTo,
 		labelname.LargeOnNodeUntil: w.untilLabel(previous[labelname.LargeOnNodeUntil], isLargeOnNode),
@@ -69,8 +75,8 @@ func (w *Workload) hasBriefRuns(previous map[string]string) bool {
 	return w.RunSamples < MinRunSamples
 }
 
-// recreatedLabel returns when the workload replaced another one of the same name. A source may never see the moment at which neither
-// exists, so a new UID counts as a replacement too.
+// recreatedLabel returns when the workload replaced another one of the same name. previous is the last report of the service. A source may
+// never see the moment at which neither exists, so a new UID counts as a replacement too.
 func (w *Workload) recreatedLabel(previous *tidemarkv1.Allocation) string {
 	uid := previous.GetWorkload().GetUid()
 	switch {
@@ -86,6 +92,7 @@ func (w *Workload) recreatedLabel(previous *tidemarkv1.Allocation) string {
 // containerLabels returns the labels with the facts about the container of a name, collected from all its replicas. A workload without pods
 // keeps the previous values.
 func (w *Workload) containerLabels(containers []Container, name string, previous map[string]string) map[string]string {
+	// isDefault stays true if, in every replica, the database or runtime (the engine) runs with its default memory setting.
 	labels, isDefault := map[string]string{}, w.hasRealPods()
 	for _, c := range containers {
 		if c.Name != name {
@@ -105,10 +112,12 @@ func (w *Workload) containerLabels(containers []Container, name string, previous
 	if isDefault {
 		labels[labelname.SettingIsDefault] = "true"
 	}
-	if w.IsOwned && w.Kind == "Deployment" { // Pods with data keep their request anyway.
+	// A change to a Deployment that has an owner may have to go through that operator, so its memory request must not change often.
+	// Stateful workloads need no such label, because they keep their request anyway.
+	if w.IsOwned && w.Kind == "Deployment" {
 		labels[labelname.SlowMemoryResize] = labelname.ResizeByOperator
 	}
-	if slices.Contains(w.SettingsInRequest, name) {
+	if slices.Contains(w.SettingsInRequest, name) { // Its operator refuses a memory request below the engine's setting.
 		labels[labelname.SettingInRequest] = "true"
 	}
 	if !w.hasRealPods() {
@@ -147,6 +156,9 @@ func initLabels(pod *Pod, name, main string, followsMain [][2]bool) map[string]s
 	)
 	for i, init := range pod.Inits {
 		follows := followsMain[i]
+		// A pod reserves the larger of an init container's request and the sum of its other containers. If the init container requests 4
+		// GiB and the others 1 GiB, lowering this container below 3 GiB frees nothing. The label has the highest such amount, as
+		// "NAME=AMOUNT".
 		beyond := [2]int64{init.CPURequest - others[size.CPU], init.MemoryRequest - others[size.Memory]}
 		if name == main && follows != [2]bool{} {
 			following = append(following, init.Name)
@@ -161,7 +173,7 @@ func initLabels(pod *Pod, name, main string, followsMain [][2]bool) map[string]s
 	return labels
 }
 
-// requestsBeside returns the CPU and the memory that all long-running containers but one request.
+// requestsBeside returns the CPU and the memory that the pod's long-running containers request, without the named one.
 func (p *Pod) requestsBeside(name string) (others [2]int64) {
 	for i := range p.Containers {
 		if c := &p.Containers[i]; c.Name != name {
@@ -209,6 +221,8 @@ func (w *Workload) follows(init, main Container, previous map[string]string) [2]
 	follows := FollowingInit(w.declared(init), w.declared(main))
 	if len(w.Template) == 0 && slices.Contains(strings.Split(previous[labelname.InitFollows], ","), init.Name) {
 		for r, label := range reservesLabels {
+			// The label InitFollows does not say in which resource. The init container has followed in each resource whose "reserves" label
+			// does not name it, because those labels name only init containers that do not follow.
 			follows[r] = follows[r] || !strings.HasPrefix(previous[label], init.Name+"=")
 		}
 	}
@@ -223,7 +237,7 @@ func (w *Workload) declared(c Container) Resources {
 	return c.Resources
 }
 
-// withFacts returns the labels of the workload's services together with those facts that have a value.
+// withFacts merges some maps of labels, drops the empty values, and adds the workload's own labels where their names are still free.
 func (w *Workload) withFacts(facts ...map[string]string) map[string]string {
 	labels := map[string]string{}
 	for _, some := range facts {

@@ -9,6 +9,8 @@ import (
 
 // This file finds the facts that decide whether a memory request may follow the usage closely, and puts them into labels of the service:
 // whether the pods are Guaranteed, whether a pod is large for its node, and whether a stateless pod shares its node with a stateful one.
+//
+// A service is Tidemark's record of one container of a workload. The parameter previous has what was last reported for that service.
 
 const (
 	// largeNodeShare says which pods are large: those that request more than 1/largeNodeShare of their node's memory.
@@ -38,8 +40,9 @@ func (w *Workload) burstableLabel(container Resources, previous map[string]strin
 	}
 }
 
-// mayBeGuaranteed reports whether a lower request might change a pod's QoS class. Not every Prometheus has the class, but a container
-// with a request below its limit, or without a limit, shows it too.
+// mayBeGuaranteed reports whether a lower request might change a pod's QoS class. p.IsBurstable is false if the class is unknown, as it may
+// be when pods are read from Prometheus. So the containers are checked too: one with a request below its limit, or without a limit, proves
+// that the pod is Burstable.
 func mayBeGuaranteed(p Pod) bool {
 	if p.PodLevelResources {
 		return true // Its class says nothing about its containers.
@@ -50,8 +53,9 @@ func mayBeGuaranteed(p Pod) bool {
 	return !p.IsBurstable && !slices.ContainsFunc(p.Containers, bursts)
 }
 
-// untilLabel returns the date until which a fact that holds for any pod counts for the workload, given the label's previous value. Each new
-// date costs a stored row and a revision of the recommendation, so the date is renewed only when half of nodeFactLifetime is over.
+// untilLabel returns the value of a label that has an expiry date. While holds is true for any pod, the date is kept in the future.
+// Otherwise the previous date stays until it has passed, and then the result is "". Each change of a label stores a row and a new version
+// of the recommendation, so the date is renewed only when half of nodeFactLifetime is over.
 func (w *Workload) untilLabel(previous string, holds func(Pod) bool) string {
 	until, _ := time.Parse(time.DateOnly, previous)
 	switch left := time.Until(until); {
@@ -68,6 +72,7 @@ func isLargeOnNode(p Pod) bool {
 	return p.NodeMemory > 0 && p.memoryRequest() > p.NodeMemory/largeNodeShare
 }
 
+// isBesideData reports whether a stateless pod shares its node with a stateful one.
 func isBesideData(p Pod) bool { return p.NodeHasData && !p.Stateful }
 
 func (p *Pod) memoryRequest() (bytes int64) {

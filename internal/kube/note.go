@@ -12,16 +12,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The note is an annotation in which the agent records, as JSON, the size that it has given to a container, and what went wrong on the way.
-// The pod template usually stays as its owner wrote it, so the agent's webhook gives new pods the size in the note.
+// The agent is the Tidemark component that resizes pods, mostly in place. The note is an annotation of a workload in which the agent
+// records, as JSON, the size that it has given to a container, and what went wrong on the way. The pod template usually stays as its owner
+// wrote it, so the agent's webhook gives new pods the size in the note.
+//
+// Temporary CPU, also called lent CPU, is CPU that running pods get during a surge of load and give back afterwards. A Boost is extra CPU
+// that a pod gets for its start.
 //
 // A "format" in the comments below is the version of Tidemark's stored data. Workloads may still have notes of an earlier format.
 
 // NotePrefix and the name of a container form the annotation of a workload that holds the container's Note.
 const NotePrefix = "size.tidemark.dev/"
 
-// InitPrefix and the name of an init container form an annotation of a pod that no template describes. It lists the resources in which
-// the webhook has made that container follow the main one, as in "cpu,memory".
+// InitPrefix and the name of an init container form an annotation of a pod for which the agent has no pod template to compare sizes in. It
+// lists the resources in which the webhook has given that init container the size of the main container, as in "cpu,memory".
 const InitPrefix = "init.tidemark.dev/"
 
 // Note records the size that the agent has applied to a container, so that new pods get it too. This is only its format: the agent's
@@ -29,12 +33,13 @@ const InitPrefix = "init.tidemark.dev/"
 type Note struct {
 	// Goal is what all pods should have. Notes of formats up to 21 have Lowering and Temporary instead.
 	Goal *Goal `json:"goal,omitempty"`
-	// Size is what new pods get. It follows the goal as far as they can have that.
+	// Size is what new pods get. It may differ from Goal, as when new pods could not start with the goal.
 	Size corev1.ResourceRequirements `json:"size"`
-	// Template is what the pod template had at the time. See HoldsFor.
+	// Template is what the pod template had when the note was written. If the template differs later, a person has changed it, and the note
+	// no longer applies to that resource.
 	Template corev1.ResourceRequirements `json:"template"`
-	// Origin is what the field of an operator's custom resource had before the agent raised it to Template. The note stays valid if the
-	// field goes back to Origin.
+	// Origin is set if the agent has raised the size in an operator's custom resource to Template. It is the size that was there before. A
+	// sync from Git may restore that size, and the note then stays valid.
 	Origin *corev1.ResourceRequirements `json:"origin,omitempty"`
 	Time   metav1.Time                  `json:"time"`
 	// Previous is the last size that ran before Size.
@@ -51,14 +56,15 @@ type Note struct {
 	OwnInit map[string][2]bool `json:"ownInit,omitempty"`
 	// Temporary says that running pods may have temporary CPU beyond Size, which new pods do not start with.
 	Temporary bool `json:"temporary,omitempty"`
-	// TemporaryFailure is a kubelet's refusal to add such CPU, or to take back a Boost.
+	// TemporaryFailure is a kubelet's refusal to add temporary CPU, or to take back a Boost.
 	TemporaryFailure *Failure `json:"temporaryFailure,omitempty"`
 	// FixedCPU has the nodes that have refused to take back a Boost, as a kubelet with the static CPU manager does.
 	FixedCPU *Failure `json:"fixedCPU,omitempty"`
 
 	// Ahead says that a running pod cannot get Size in place. New pods get it all the same, as they may run elsewhere.
 	Ahead bool `json:"ahead,omitempty"`
-	// LimitAlone says that a pod's memory limit has risen above a request that it equalled, as its node had no room for the request.
+	// LimitAlone says that a pod whose memory request equalled its limit had only the limit raised, because its node had no room for a
+	// higher request.
 	LimitAlone bool `json:"limitAlone,omitempty"`
 	// Refusal is a raise in place that some kubelets had no room for. It holds only for their nodes, and only briefly.
 	Refusal *Failure `json:"refusal,omitempty"`
@@ -69,14 +75,14 @@ type Note struct {
 	Unedited corev1.ResourceRequirements `json:"unedited,omitzero"`
 	// Lowering has the requests of a scale-down that has not reached all pods, in millicores and bytes.
 	Lowering [2]int64 `json:"lowering,omitzero"`
-	// Earlier has the last few sizes that new pods were given, the latest first.
+	// Earlier has the last few values of Size, the latest first.
 	Earlier []corev1.ResourceRequirements `json:"earlier,omitempty"`
 	// Denial is only in notes of formats up to 24. Later ones have a Failure instead.
 	Denial  *Denial  `json:"denial,omitempty"`
-	Moves   []Move   `json:"moves,omitempty"`
-	Leaving *Leaving `json:"leaving,omitempty"`
-	// Least has the minimum of memory for a new pod whose memory differs from the template's. Such a pod comes from an earlier revision of
-	// the template, or another webhook has lowered it.
+	Moves   []Move   `json:"moves,omitempty"`   // the agent's recent evictions, the latest last
+	Leaving *Leaving `json:"leaving,omitempty"` // the last eviction, until the replacement has a node
+	// Least is for a new pod that arrives with other memory than the template has, because it comes from an earlier revision of the
+	// template, or another webhook has lowered it. Such a pod gets at least this memory.
 	Least corev1.ResourceRequirements `json:"least,omitzero"`
 	// MemoryBinds stands for a Least with the memory of Size, in notes of formats up to 21.
 	MemoryBinds bool `json:"memoryBinds,omitempty"`
@@ -89,7 +95,7 @@ type Goal struct {
 	// LentCPU is the CPU of running pods including the temporary part, which they get only during a surge of load. It is empty if they have
 	// no temporary CPU.
 	LentCPU corev1.ResourceRequirements `json:"lentCPU,omitzero"`
-	// NeedsRestart says that only new pods may be lowered to that memory.
+	// NeedsRestart says that only new pods may get the lower memory in Size. Running pods keep theirs.
 	NeedsRestart bool `json:"needsRestart,omitempty"`
 	// Revision is that of the recommendation which has set the goal.
 	Revision int64 `json:"revision,omitempty"`
@@ -113,14 +119,14 @@ type Move struct {
 // Leaving describes the last Move for as long as the pod that replaces the evicted one, its successor, has no node.
 type Leaving struct {
 	Pod types.UID `json:"pod"`
-	// Name is that pod's. The successor in a StatefulSet has it too.
+	// Name is the name of the evicted pod, and Pod is its UID. In a StatefulSet, the successor has the same name.
 	Name string `json:"name,omitempty"`
 	// From is the pod's node. To is another node whose room the agent has counted on, if any.
 	From string `json:"from"`
 	To   string `json:"to,omitempty"`
 	// Placed is how many pods of the workload had a node before the eviction.
 	Placed int `json:"placed"`
-	// TakesLentCPU says that the pod has left for temporary CPU, so its successor asks for that from its start.
+	// TakesLentCPU says that the pod was evicted to get temporary CPU, so its successor requests that CPU from its start.
 	TakesLentCPU bool `json:"takesLentCPU,omitempty"`
 }
 
@@ -137,7 +143,7 @@ type Failure struct {
 	Until  metav1.Time                 `json:"until"`
 	// Nodes are those that have refused the size in place. There are none if new pods could not start with it.
 	Nodes []string `json:"nodes,omitempty"`
-	// NoNodeSince is when a new pod with the size found no node, if that was the failure. It ends as soon as a node has room.
+	// NoNodeSince is when a new pod with the size found no node, if that was the failure. Such a failure ends as soon as a node has room.
 	NoNodeSince *metav1.Time `json:"noNodeSince,omitempty"`
 	// SeemedToFit says that the agent saw a node with room even then, so the scheduler had a reason that the agent cannot see. Only a new
 	// node ends such a failure.
@@ -181,15 +187,16 @@ func ParseNote(text string) *Note {
 
 // HoldsFor reports, for CPU and for memory, whether the note still applies to a container that is declared with the given resources. Once a
 // person has changed a resource in the template, the note no longer applies to that resource. A template that only goes back to Origin, as
-// by a sync from Git, does not count as such a change.
+// by a sync from Git, does not count as such a change. Neither does a nudge, which is the few pages of memory that the agent adds to make
+// the kubelet repeat a resize.
 func (n *Note) HoldsFor(declared corev1.ResourceRequirements) (holds [2]bool) {
-	has := ResourcesOf(&declared)
+	current := ResourcesOf(&declared)
 	for _, template := range []*corev1.ResourceRequirements{&n.Template, cmp.Or(n.Origin, &n.Template)} {
-		had := ResourcesOf(template)
-		if had.CPURequest == has.CPURequest && had.CPULimit == has.CPULimit {
+		noted := ResourcesOf(template)
+		if noted.CPURequest == current.CPURequest && noted.CPULimit == current.CPULimit {
 			holds[size.CPU] = true
 		}
-		if had.MemoryRequest == WithoutNudges(has.MemoryRequest) && had.MemoryLimit == WithoutNudges(has.MemoryLimit) {
+		if noted.MemoryRequest == WithoutNudges(current.MemoryRequest) && noted.MemoryLimit == WithoutNudges(current.MemoryLimit) {
 			holds[size.Memory] = true
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file reads what sources and agents need from the API server's Pod objects: the containers and their resources, OOM kills, crashes
-// and evictions.
+// This file reads what Tidemark needs from the API server's Pod objects: the containers and their resources, OOM kills, crashes and
+// evictions.
 
 // LongRunning returns the containers of a pod that keep running, native sidecars included.
 func LongRunning(spec *corev1.PodSpec) []*corev1.Container {
@@ -35,7 +35,8 @@ func isNativeSidecar(init *corev1.Container) bool {
 	return init.RestartPolicy != nil && *init.RestartPolicy == corev1.ContainerRestartPolicyAlways
 }
 
-// ContainersOf returns the names and resources of the LongRunning containers.
+// ContainersOf returns the names and resources of the LongRunning containers. It also records what makes a resize in place less useful: a
+// resize policy that restarts the container, and a variable that passes the CPU to the program, which sees it only at its start.
 func ContainersOf(spec *corev1.PodSpec) []Container {
 	var containers []Container
 	for i, c := range LongRunning(spec) {
@@ -112,8 +113,8 @@ func IsLive(pod *corev1.Pod) bool { return pod.DeletionTimestamp == nil && !HasF
 // OOMKilled is the reason of a container that the kernel has killed for lack of memory.
 const OOMKilled = "OOMKilled"
 
-// RestartingAll is the reason that replaces the last state of every container when a rule with the action RestartAllContainers restarts
-// a pod. That state has no times, and hides an OOM kill that has triggered the rule.
+// RestartingAll is the reason that the kubelet writes into the last state of every container when a restart rule with the action
+// RestartAllContainers restarts a pod. That state has no times, and hides an OOM kill that has triggered the rule.
 const RestartingAll = "RestartingAllContainers"
 
 // OOMKill returns when a run of a container started and ended, if it ended for lack of memory. The termination may be nil.
@@ -133,7 +134,8 @@ func OOMKill(end *corev1.ContainerStateTerminated) (started, killed time.Time, o
 	}
 }
 
-// MemoryEviction returns when the kubelet evicted a pod to free memory. Only the message names the resource.
+// MemoryEviction returns when the kubelet evicted a pod to free memory, or the zero time if it did not. Only the status message says which
+// resource the node lacked. If the pod does not record the time, the result is now.
 func MemoryEviction(o *corev1.Pod) time.Time {
 	if o.Status.Reason != "Evicted" || !strings.Contains(o.Status.Message, "low on resource: memory") {
 		return time.Time{}
@@ -178,7 +180,8 @@ func FactsOfKind(controllerKind string) PodFacts {
 	return PodFacts{Stateful: hasData, HasCustomOwner: hasData && kind != "StatefulSet"}
 }
 
-// FactsOf returns the facts about a pod whose controller is of a kind.
+// FactsOf returns what matters for sizing about a pod beside its containers: whether it is stateful, its QoS class and priority, the
+// Tidemark settings in its annotations, and which init container keeps it from starting. controllerKind is the kind of its controller.
 func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
 	facts := FactsOfKind(controllerKind)
 	facts.Stateful = facts.Stateful || slices.ContainsFunc(o.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil })
@@ -193,6 +196,7 @@ func FactsOf(o *corev1.Pod, controllerKind string) PodFacts {
 		_, _, wasKilled := OOMKill(end)
 		switch {
 		case slices.ContainsFunc(longRunning, func(c *corev1.Container) bool { return c.Name == status.Name }):
+			// A native sidecar is sized by itself.
 		case wasKilled:
 			facts.KilledInit = status.Name
 		case IsCrash(end) && status.RestartCount >= InitCrashes:

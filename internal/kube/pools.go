@@ -19,6 +19,9 @@ import (
 // The pods of a DaemonSet may need much more on some nodes than on others. So a DaemonSet that runs in several node pools is split: it gets
 // a service, and so a size, for each pool, beside the service for all its pods, which is called the whole. This file decides how a
 // DaemonSet is split, and builds the services of its pools.
+//
+// A service is the unit that Tidemark sizes: one container, in a set of pods that all get the same size. An Allocation is the report of a
+// service's current size and labels. The parameter previous returns the last such report for a service, or nil.
 
 const (
 	// MaxPools is the most pools into which a DaemonSet is split. Each costs a service and an annotation for each container.
@@ -27,12 +30,12 @@ const (
 	OtherPool = "other"
 )
 
-// Split says how the pods of a DaemonSet are divided by their nodes. With the zero value they are not. See model.WholeService.
+// Split says how the pods of a DaemonSet are divided by their nodes. The zero value means that it is not split.
 type Split struct {
-	Label        string   // see labelname.NodeLabel
+	Label        string   // the node label that names the pool; "" for those of Karpenter, EKS, GKE and AKS
 	Pools        []string // sorted
 	exported     string   // the Label as kube-state-metrics spells it
-	onePoolSince string
+	onePoolSince string   // since when only one pool is left, in RFC 3339, or ""
 }
 
 // SplitOf returns the split that the labels of a service describe.
@@ -66,7 +69,7 @@ func (p Placement) isComplete() bool { return len(p.Nodes) >= int(p.Desired) }
 // which is recommender.Window. Otherwise the usage of a pool that exists only at night would set the size of the other pool by day.
 func (p Placement) Split(previous Split, now time.Time, labels ...string) Split {
 	labels = slices.DeleteFunc(slices.Clone(labels), func(label string) bool { return label == "" })
-	for _, label := range append(labels, "") {
+	for _, label := range append(labels, "") { // "" stands for the labels of Karpenter and the cloud providers.
 		s := splitBy(label)
 		for _, node := range p.Nodes {
 			s.Pools = append(s.Pools, s.PoolOf(node))
@@ -85,6 +88,7 @@ func (p Placement) Split(previous Split, now time.Time, labels ...string) Split 
 		case len(s.Pools) == 0 || !continues:
 			return Split{}
 		}
+		// The DaemonSet was split by this label, and only one pool is left.
 		s.onePoolSince = cmp.Or(previous.onePoolSince, now.UTC().Format(time.RFC3339))
 		if since, _ := time.Parse(time.RFC3339, s.onePoolSince); now.Sub(since) > recommender.Window {
 			return Split{}
@@ -94,8 +98,9 @@ func (p Placement) Split(previous Split, now time.Time, labels ...string) Split 
 	return Split{}
 }
 
-// Replicas returns how many pods a DaemonSet should have in each pool. The pool of a missing pod is unknown, so the pod counts for each
-// pool whose service has had more replicas than the pool has pods now.
+// Replicas returns how many pods a DaemonSet should have in each pool. name is the service of the whole. While a pod is being replaced, it
+// is unknown in which pool it is missing. So each pool that has fewer pods than last reported keeps its number, as far as missing pods can
+// explain the difference.
 func (p Placement) Replicas(s Split, name string, previous func(service string) *tidemarkv1.Allocation) map[string]int32 {
 	replicas, missing := map[string]int32{}, max(0, p.Desired-int32(len(p.Nodes)))
 	for _, node := range p.Nodes {
@@ -113,24 +118,26 @@ func (s Split) PoolOf(node map[string]string) string {
 	return cmp.Or(node[s.Label], node[s.exported], nodepool.Traits{Labels: node}.LabeledPool(""), OtherPool)
 }
 
-// NotePrefixOf is like NotePrefix for the pods in a pool. It uses a hash of the pool's name, which may not be valid in the name of an
-// annotation.
+// NotePrefixOf returns the prefix of the annotations in which Tidemark records the sizes of a pool's containers. Such an annotation is
+// called a note, and the name of a container completes its name. It uses a hash of the pool's name, which may not be valid in the name of
+// an annotation.
 func (s Split) NotePrefixOf(pool string) string {
 	return fmt.Sprintf("%s%.6x.%s", poolNotePrefix, sha256.Sum256([]byte(s.Label+"="+pool)), NotePrefix)
 }
 
 const poolNotePrefix = "pool-"
 
-// CutNote returns the container that an annotation is the note of, whether for all pods or for a pool.
+// CutNote returns the container whose size an annotation of this name records, for all pods or for a pool. It returns false for any other
+// annotation.
 func CutNote(annotation string) (container string, ok bool) {
 	before, container, ok := strings.Cut(annotation, NotePrefix)
 	return container, ok && (before == "" || strings.HasPrefix(before, poolNotePrefix))
 }
 
-// AllocationsByPool is like Allocations, and adds those of each pool of a split. inPool returns the workload with the pods and the replicas
-// of one pool.
+// AllocationsByPool returns an Allocation for each container of the whole, and one for each container in each pool of a split. inPool
+// returns the workload with the pods and the replicas of one pool.
 //
-// The whole has the largest amounts of any pool. Those are what a template would have to have.
+// The whole has the largest amounts of any pool. The DaemonSet's single pod template would need those to suit every pool.
 func (w *Workload) AllocationsByPool(
 	name string, previous func(service string) *tidemarkv1.Allocation, s Split, inPool func(pool string) *Workload,
 ) []*tidemarkv1.Allocation {
@@ -142,7 +149,8 @@ func (w *Workload) AllocationsByPool(
 	for _, a := range all {
 		wholes[a.GetService()] = a
 	}
-	previousOrWhole := func(service string) *tidemarkv1.Allocation { // A new pool has the same main container.
+	// A new pool has no previous report. It takes that of the whole, so that both choose the same main container.
+	previousOrWhole := func(service string) *tidemarkv1.Allocation {
 		if before := previous(service); before.GetWorkload() != nil {
 			return before
 		}
@@ -152,11 +160,11 @@ func (w *Workload) AllocationsByPool(
 	for _, pool := range s.Pools {
 		for _, a := range inPool(pool).Allocations(model.PoolService(name, pool), previousOrWhole) {
 			a.Labels = withLabels(a.GetLabels(), map[string]string{labelname.NodePool: pool})
-			whole, has := model.WithoutPool(a.GetService()), ResourcesOfService(a)
+			whole, amounts := model.WithoutPool(a.GetService()), ResourcesOfService(a)
 			if others, ok := largest[whole]; ok {
-				has = has.atLeast(others)
+				amounts = amounts.atLeast(others)
 			}
-			all, largest[whole] = append(all, a), has
+			all, largest[whole] = append(all, a), amounts
 		}
 	}
 	for service, a := range wholes {
@@ -194,7 +202,8 @@ func (r Resources) atLeast(other Resources) Resources {
 	}
 }
 
-// withLabels returns a copy of some labels, which services share, with some changes. An empty value removes a label.
+// withLabels returns some labels with some changes. It makes a copy, because services share their maps of labels. An empty value removes a
+// label.
 func withLabels(labels, changes map[string]string) map[string]string {
 	changed := map[string]string{}
 	maps.Copy(changed, labels)

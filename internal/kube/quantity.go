@@ -31,8 +31,9 @@ func DropHugeQuantities(spec *corev1.PodSpec) {
 	}
 }
 
-// CheckedQuantity stands in for a quantity while JSON is checked. Decoding fails unless quantity.Parse takes the value, so the same JSON
-// can then be decoded into the types of Kubernetes.
+// CheckedQuantity validates a quantity in untrusted JSON, and stores nothing. Kubernetes' own parser takes minutes for a value such as
+// 1e-999999999, which quantity.Parse refuses. So such JSON is first decoded into a type with CheckedQuantity in place of each quantity. If
+// that succeeds, it is safe to decode it into the types of Kubernetes.
 type CheckedQuantity struct{}
 
 // UnmarshalJSON implements json.Unmarshaler.

@@ -16,8 +16,9 @@ import (
 )
 
 // A release is one revision of a workload's pod template, such as a ReplicaSet. If a new release is OOM-killed and then rolled back, the
-// memory that it needed should not stay with the service. So sources list the releases that run in the label labelname.Releases, each with
-// the limit at which it was short of memory. This file names releases, and keeps that label up to date.
+// memory that it needed should not stay with the service, which is Tidemark's record of one container of the workload. So the service has
+// the label labelname.Releases. It lists the running releases, each with the limit at which it was short of memory (ShortBytes). This file
+// names releases, and keeps that label up to date.
 
 // Shortage says that a container of a release has run out of memory, or was about to.
 type Shortage struct {
@@ -33,18 +34,19 @@ func ReleaseOf(pod *corev1.Pod) string {
 	return releaseOfContainers(pod.Spec.Containers)
 }
 
-// IsOfRelease reports whether a pod belongs to one of some releases, whichever source has named them. Prometheus may know only its images.
+// IsOfRelease reports whether a pod belongs to one of some releases, under either of its possible names. If the names come from Prometheus,
+// which may lack the labels of pods, they are hashes of images.
 func IsOfRelease(pod *corev1.Pod, names []string) bool {
 	return slices.Contains(names, ReleaseOf(pod)) || slices.Contains(names, releaseOfContainers(pod.Spec.Containers))
 }
 
-// TemplateHash returns the hash in the labels of a pod or a ReplicaSet, or "". Other controllers put their own name before the label of
-// Deployments.
+// TemplateHash returns the hash in the labels of a pod or a ReplicaSet, or "". Deployments use the label pod-template-hash. Other
+// controllers put a prefix before that, as in rollouts-pod-template-hash, and StatefulSets and DaemonSets use controller-revision-hash.
 func TemplateHash(labels map[string]string) string {
 	var hash string
 	for name, value := range labels {
 		if strings.HasSuffix(name, appsv1.DefaultDeploymentUniqueLabelKey) {
-			hash = max(hash, value)
+			hash = max(hash, value) // If several labels match, the result must not depend on the order of the map.
 		}
 	}
 	return ReleaseInName(cmp.Or(hash, labels[appsv1.ControllerRevisionHashLabelKey]))
@@ -71,7 +73,8 @@ func releaseOfContainers(containers []corev1.Container) string {
 }
 
 // typicalPodsFirst orders the pods by how well they show the size of the service. Newer pods come first, but the pods of a release that was
-// short of memory come after the others. Those pods have been raised, and their size would otherwise become that of the healthy replicas.
+// short of memory come after the others. Tidemark has given those pods more memory, and their size would otherwise become that of the
+// healthy replicas.
 func (w *Workload) typicalPodsFirst(previous map[string]string) []Pod {
 	short := map[string]int64{}
 	for _, release := range labelname.ParseReleases(previous[labelname.Releases]) {
@@ -92,8 +95,9 @@ const (
 	usageStep = 64 << 20
 )
 
-// AwaitsFirstUsage reports whether a rollback may be under way after an OOM kill, and all pods are too new to show what they need. The
-// labels are those of one of the workload's services.
+// AwaitsFirstUsage reports whether a rollback may be under way after an OOM kill, and all pods are too new to show what they need. A
+// rollback is possible if the label lists several releases, and one of them was short of memory. The labels are those of one of the
+// workload's services.
 func (w *Workload) AwaitsFirstUsage(labels map[string]string) bool {
 	return w.awaitsFirstUsage(labelname.ParseReleases(labels[labelname.Releases]))
 }
@@ -122,10 +126,13 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 		}
 	}
 	for _, shortage := range w.Shortages {
+		// WithoutNudges removes the few pages that Tidemark adds to a limit to make the kubelet repeat a resize.
 		if i := indexOf(shortage.Release); i >= 0 && shortage.Container == container {
 			releases[i].ShortBytes = max(releases[i].ShortBytes, WithoutNudges(shortage.MemoryLimit))
 		}
 	}
+	// Record how much each release has used while another one was short of memory. If both needed as much, the load may have caused the
+	// shortage, and a rollback is no reason to take the memory back.
 	for _, pod := range w.Pods {
 		i, c := indexOf(pod.Release), slices.IndexFunc(pod.Containers, func(c Container) bool { return c.Name == container })
 		isOtherAndWasShort := func(r recommender.Release) bool { return r.Name != pod.Release && wasShort(r) }
@@ -135,7 +142,8 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 	}
 
 	// A release without pods is removed from the label, which the recommender may take for a rollback. But while a replica is missing, the
-	// only pod of a release may just be moving to another node.
+	// only pod of a release may just be moving to another node. That doubt does not arise if w.WantedReleases is known, which lists the
+	// releases that should have pods according to their ReplicaSets.
 	mayLackOne := len(w.WantedReleases) == 0 && len(w.Pods) < int(w.Replicas) && !w.RunsJobs()
 	if len(running) > 0 && !mayLackOne && !w.awaitsFirstUsage(releases) {
 		releases = slices.DeleteFunc(releases, func(r recommender.Release) bool { return !slices.Contains(running, r.Name) })

@@ -32,14 +32,18 @@ func (r Ref) Original() (original Ref, ok bool) {
 	return r, ok && (r.Kind == "Deployment" || r.Kind == "DaemonSet")
 }
 
-// rolloutTime is how long the pods of a workload are taken to differ only because they are being replaced.
+// rolloutTime is how long after the creation of a pod a difference in size is put down to a rollout.
 const rolloutTime = time.Hour
 
 // differingPods describes two pods of a custom resource that permanently differ in memory, such as a data server and an arbiter, or returns
 // "".
 //
-// Pods also differ while an agent resizes them one by one. So once a service has a size, two pods count only if they have different roles,
-// which means that their names differ before the last dash.
+// It compares the pods with the least and the most memory. They have different roles if their names differ before the last dash, as
+// "db-arbiter-0" and "db-data-1" do. previous is what was last reported for the container, or nil.
+//
+// At the first report, the difference counts if the roles differ, or if no pod is new enough for a rollout to explain it. After that, pods
+// also differ while Tidemark's agent resizes them one by one. So the difference then counts only if it was reported before, or if the roles
+// differ and the agent has resized neither pod.
 func (w *Workload) differingPods(container string, previous *tidemarkv1.Allocation) string {
 	memory := func(p Pod) int64 {
 		if i := slices.IndexFunc(p.Containers, func(c Container) bool { return c.Name == container }); i >= 0 {
@@ -57,7 +61,9 @@ func (w *Workload) differingPods(container string, previous *tidemarkv1.Allocati
 	least, most := pods[0], pods[len(pods)-1]
 	differs := role(least) != role(most) || !slices.ContainsFunc(pods, isNew)
 	if Exists(previous) {
-		differs = previous.GetLabels()[labelname.PodsDiffer] != "" || role(least) != role(most) && !least.ResizedByAgent && !most.ResizedByAgent
+		wasReported := previous.GetLabels()[labelname.PodsDiffer] != ""
+		isResized := least.ResizedByAgent || most.ResizedByAgent
+		differs = wasReported || (role(least) != role(most) && !isResized)
 	}
 	if !differs {
 		return ""

@@ -14,10 +14,14 @@ import (
 )
 
 // This file turns a workload into services. A service is one container of a workload with all its replicas, such as "shop/web" for the main
-// container and "shop/web:proxy" for a sidecar. An Allocation is the message in which a source reports the size and the labels of a
-// service. A workload that is scaled to zero is called asleep.
+// container and "shop/web:proxy" for a sidecar. An Allocation is the message in which a source, the component that watches workloads,
+// reports the size and the labels of a service to the server. An agent is the component that resizes pods. A workload that is scaled to
+// zero is called asleep.
+//
+// Memory is compared without nudges, which are the few pages that the agent adds to make the kubelet repeat a resize.
 
-// injected are containers that tools add to the pods of others. One is the main container only if it is alone, as in a gateway.
+// injected are containers that tools add to the pods of others. Such a container is the main container only if it is alone, as in a
+// gateway.
 var injected = []string{"cloud-sql-proxy", "consul-dataplane", "daprd", "istio-proxy", "kuma-sidecar", "linkerd-proxy", "vault-agent"}
 
 // IsInjected reports whether a container is known to be added to pods by a tool, so that no manifest has it.
@@ -25,9 +29,10 @@ func IsInjected(container string) bool { return slices.Contains(injected, contai
 
 // Resolve chooses among workloads that map to the same service name, and returns the one that is the service, or nil if there are none.
 //
-// It drops those that run Jobs, then those that are asleep, and then those that have opted out, each time unless none would be left. If
-// several remain, conflict names them, and the one in the service's previous allocation, which may be nil, keeps the name. Two workloads
-// that run Jobs are in conflict even while one is asleep. Otherwise they would take turns, and their usage would be mixed.
+// For example, a Deployment and a CronJob may both be named "web". Resolve drops those that run Jobs, then those that are asleep, and then
+// those that have opted out, each time unless none would be left. If several remain, conflict names them, and the one in the service's
+// previous allocation, which may be nil, keeps the name. Two workloads that run Jobs are in conflict even while one is asleep. Otherwise
+// they would take turns, and their usage would be mixed.
 func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Workload, conflict string) {
 	const maxNamed = 4
 	workloads = preferOthers(workloads, (*Workload).RunsJobs)
@@ -79,7 +84,7 @@ func (w *Workload) ToAPI(container string) *tidemarkv1.Workload {
 // The exception is a larger pod that is OOM-killed, whose size counts at once. Its rollout is stuck, so the service would never get that
 // size otherwise, and the server does not trust a kill at a limit that the service has never had.
 func (w *Workload) Allocations(name string, previous func(service string) *tidemarkv1.Allocation) []*tidemarkv1.Allocation {
-	var containers []Container // those of the most typical pod first
+	var containers []Container // of all pods; newer pods first, but those of a revision that was short of memory last
 	for _, pod := range w.typicalPodsFirst(previous(name).GetLabels()) {
 		for _, c := range pod.Containers {
 			c.MemoryRequest, c.MemoryLimit = WithoutNudges(c.MemoryRequest), WithoutNudges(c.MemoryLimit)
@@ -96,15 +101,17 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		}
 	}
 	mainLabels := previous(name).GetLabels()
+	// common has the labels for all services of the workload. own has those for the main container, and is replaced for each sidecar in the
+	// loop below.
 	common, own := w.podLabels(mainLabels)
 	maps.Copy(common, w.teamLabels(previous(name)))
 	common[labelname.Recreated] = w.recreatedLabel(previous(name))
-	conflict := w.differingPods(names[0], previous(name))
+	conflict := w.differingPods(names[0], previous(name)) // a message if the pods have different roles, and cannot share a size
 	if conflict != "" {
 		common[labelname.PodsDiffer] = "true"
 	}
 	newest := slices.MaxFunc(w.Pods, func(a, b Pod) int { return a.Created.Compare(b.Created) })
-	followsMain := w.followingInits(&newest, names[0], mainLabels)
+	followsMain := w.followingInits(&newest, names[0], mainLabels) // which init containers get the main container's size
 	allocations := make([]*tidemarkv1.Allocation, len(names))
 	for i, container := range names {
 		service := name
@@ -126,7 +133,8 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 	return allocations
 }
 
-// hasRealPods reports whether a pod has a time of creation. One without only stands in for those to come.
+// hasRealPods reports whether any of w.Pods exists in the cluster. A workload that is asleep has a placeholder there instead, without a
+// time of creation, which shows the pod that it would start.
 func (w *Workload) hasRealPods() bool {
 	return slices.ContainsFunc(w.Pods, func(p Pod) bool { return !p.Created.IsZero() })
 }
@@ -140,7 +148,7 @@ func mainContainer(containers []Container, previous *tidemarkv1.Allocation) stri
 	if slices.ContainsFunc(containers, func(c Container) bool { return c.Name == remembered }) {
 		return remembered
 	}
-	if remembered == "" { // The stored history names no container, so prefer one that has the stored size.
+	if remembered == "" { // The previous report names no container, so prefer one of the reported size that is no sidecar.
 		matching := slices.DeleteFunc(slices.Clone(containers), func(c Container) bool { return c.weight() < 0 || !c.Matches(previous) })
 		if len(matching) > 0 {
 			containers = matching
@@ -154,7 +162,7 @@ func mainContainer(containers []Container, previous *tidemarkv1.Allocation) stri
 	}).Name
 }
 
-// weight ranks the candidates for the main container.
+// weight ranks the candidates for the main container, of which the highest wins. It is negative for known sidecars.
 func (c Container) weight() int64 {
 	switch {
 	case c.NativeSidecar:
@@ -174,7 +182,9 @@ func (w *Workload) currentResources(containers []Container, name string, previou
 		if c.Name != name {
 			continue
 		}
-		if c.MayBeBoosted && c.HasMoreCPU(had) && !w.RunsJobs() { // The pods of a job may all end while they count as starting.
+		// A starting container may have extra CPU for its start, which is no new size, so the previous CPU is reported. Jobs are
+		// excepted: their pods may all end while they count as starting, and a real change would never be reported.
+		if c.MayBeBoosted && c.HasMoreCPU(had) && !w.RunsJobs() {
 			c.CPURequest, c.CPULimit = had.RequestMillis, had.LimitMillis
 		}
 		if w.wasKilledAbove(c, previous) {

@@ -13,22 +13,29 @@ import (
 
 // A team can change the policy of its services with annotations such as tidemark.dev/mode, on a workload, on its pods or on its namespace.
 // This file collects those settings, and passes them to the server as labels of the service. One setting is a hold, which stops all changes
-// until a date.
+// until a date. Another is the opt-out, which forbids changes altogether.
+//
+// A service is one container of a workload, and its policy is the rules by which it is sized. A source is the component that reads the
+// objects, from the API server or from Prometheus. The name of each label says where the setting was found, which is called its origin: the
+// annotation tidemark.dev/mode of a workload becomes the label tidemark.dev/workload.mode.
 
-// TeamSettings are what a team has written into the annotations of one object. Unless IsKnown, the source cannot see all of them.
+// TeamSettings are what a team has written into the annotations of one object. If IsKnown is false, the source cannot see all annotations
+// of the object, and Values may be incomplete.
 type TeamSettings struct {
 	IsKnown bool
-	Values  map[string]string // by their names without labelname.OwnPrefix
+	Values  map[string]string // by their names without the prefix "tidemark.dev/"
 
-	fromLabels []string // the names of those Values that are no annotations
+	fromLabels []string // the names of the Values that were read from labels instead of annotations
 }
 
-// otherAnnotations have labelname.OwnPrefix, but say nothing about the policy. Any further one is taken for a misspelled setting.
+// otherAnnotations have labelname.OwnPrefix, but say nothing about the policy. Any other annotation with that prefix that is no setting is
+// taken for a misspelled setting.
 var otherAnnotations = []string{
 	"follow-memory", "delete-volumes", "hand-over", "workload", "service", // People write these.
 	"copy", "replicas", "revision", "template-size", // The agent writes these.
 }
 
+// memorySetting is the setting in which a team states how much memory its database or runtime is configured to use.
 const memorySetting = "memory-setting"
 
 // maxUnknownSettings is how many misspelled settings of an object are passed on. One is enough for the server to stop scale-downs.
@@ -43,9 +50,9 @@ func TeamSettingsIn(annotations map[string]string) TeamSettings {
 		switch {
 		case key == OptOutAnnotation:
 			known = append(known, key)
-		case value != "" && labelname.HasWrongDomain(key):
+		case value != "" && labelname.HasWrongDomain(key): // such as tidemark.io/mode
 			unknown = append(unknown, key)
-		case !isOwn, value == "", slices.Contains(otherAnnotations, name):
+		case !isOwn, value == "", slices.Contains(otherAnnotations, name): // It is no setting.
 		case labelname.IsTeamName(name):
 			known = append(known, key)
 		default:
@@ -95,7 +102,8 @@ func (s TeamSettings) Or(other TeamSettings) TeamSettings {
 	both := TeamSettings{IsKnown: s.IsKnown || other.IsKnown, Values: map[string]string{}, fromLabels: slices.Clone(s.fromLabels)}
 	maps.Copy(both.Values, s.Values)
 	for name, value := range other.Values {
-		isStricter := (name == labelname.HoldUntil || name == labelname.OptOut) && value > s.Values[name] // "true" is after "false".
+		// Compared as strings, a later date is greater than an earlier one, and "true" is greater than "false".
+		isStricter := (name == labelname.HoldUntil || name == labelname.OptOut) && value > s.Values[name]
 		if s.Values[name] != "" && !isStricter {
 			continue
 		}
@@ -108,10 +116,11 @@ func (s TeamSettings) Or(other TeamSettings) TeamSettings {
 }
 
 // Unread returns the settings that the labels of a service do not have, because its source has not seen them. It leaves out the opt-out,
-// which agents heed by themselves.
+// which the agent that resizes pods reads from the objects itself.
 func (s TeamSettings) Unread(labels map[string]string) TeamSettings {
 	s.Values = maps.Clone(s.Values)
 	maps.DeleteFunc(s.Values, func(name, _ string) bool {
+		// The memory setting is only about the main container. A service with the label MainContainer is a sidecar.
 		isOfOtherContainer := name == memorySetting && labels[labelname.MainContainer] != ""
 		isRead := labels[string(labelname.OnWorkload)+name]+labels[string(labelname.OnPods)+name]+labels[string(labelname.InLabel)+name] != ""
 		return isRead || isOfOtherContainer || name == labelname.OptOut || labels[name] != ""
@@ -121,6 +130,7 @@ func (s TeamSettings) Unread(labels map[string]string) TeamSettings {
 
 // MayLackSettings reports whether the source of a service does not read all objects that may have settings for it.
 func MayLackSettings(r *tidemarkv1.Recommendation) bool {
+	// Only a source that reads the API server knows UIDs.
 	isFromAPIServer := r.GetWorkload().GetUid() != ""
 	return !isFromAPIServer || r.GetLabels()[model.LabelsMissing] != "" || r.GetLabels()[labelname.AnnotationsMissing] != ""
 }
@@ -152,6 +162,7 @@ func (w *Workload) teamLabels(previous *tidemarkv1.Allocation) map[string]string
 		previous = nil
 	}
 	labels := map[string]string{}
+	// add adds the settings of one origin. If they are not fully known, the previous labels of that origin are kept too.
 	add := func(origin labelname.Origin, settings TeamSettings) {
 		for name, value := range previous.GetLabels() {
 			if !settings.IsKnown && strings.HasPrefix(name, string(origin)) {

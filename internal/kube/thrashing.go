@@ -21,31 +21,32 @@ const PressureRemedy = "it takes Kubernetes 1.34, cgroup v2 and a kernel with PS
 
 // Every full cache has misses, so thrashing is judged by what they cost. The thresholds separate the loads in testdata/loads.csv.
 const (
-	thrashingTime = 45 * time.Second
-	fullLimit     = 0.9
-	minReadRate   = 10 // per second
+	thrashingTime = 45 * time.Second // how long reads are watched before each decision
+	fullLimit     = 0.9              // from this share of its limit on, a container's memory counts as full
+	minReadRate   = 10               // with fewer reads per second, a container is not watched
 
 	// A container that loses this share of its time is short of memory.
 	minLostTime = 0.15
 	// A container with little to do loses little time, however slow its requests are. It is short of memory if it loses minLostWork of its
 	// working time, and at least minLostTimeOfIdle of all its time.
 	minLostWork, minLostTimeOfIdle = 0.4, 0.03
-	// Without any memory pressure, the kernel has evicted nothing for the reads.
+	// If the container waits for memory for less than this share of the time, the kernel has evicted nothing for the reads.
 	minMemoryPressure = 0.001
 	// If the reads fall to this share within thrashingTime, they will end by themselves, as those of a cache that is warming up do.
 	fallingReads = 0.7
 	// Reads that jump by this factor belong to a new load, such as one after a scan. It is watched for a thrashingTime of its own.
 	risingReads = 2
 
-	// Engines read pages of up to 16 KiB, and the kernel reads ahead of a scan in blocks of 128 KiB or more.
+	// Databases read pages of up to 16 KiB, and the kernel reads ahead of a scan in blocks of 128 KiB or more.
 	pageBytes, scanBytes = 16 << 10, 128 << 10
 	// In a scan, reclaiming memory takes about a quarter of the time that the container spends in the kernel. If it takes more than this
 	// share, the container is waiting for pages that were evicted, so the reads are no scan.
 	mostReclaim = 0.4
-	// A scan is taken to spend at least this share of its CPU time in the kernel. The kernel only samples that share at its ticks, and
-	// can miss most of it when a drive with a limit on its reads keeps the scan in step with them.
+	// A scan is taken to spend at least this share of its CPU time in the kernel. The measured share may be far too low: the kernel only
+	// samples it at timer ticks, and a disk with a limit on its read rate can make the scan run between those ticks.
 	leastKernelShare = 0.5
 
+	// directReadsInterval is the least time between two reports of direct reads.
 	directReadsInterval = 10 * time.Minute
 )
 
@@ -80,13 +81,14 @@ func (l *DiskLoad) add(next DiskLoad) {
 
 func (l *DiskLoad) isFull() bool {
 	usage, limit := float64(l.UsageBytes), float64(l.LimitBytes)
-	return limit > 0 && usage >= fullLimit*limit && usage <= 1.01*limit // Above it, the limit is out of date.
+	return limit > 0 && usage >= fullLimit*limit && usage <= 1.01*limit // Usage above the limit means that the limit is out of date.
 }
 
 // lostSeconds estimates the time that the container has lost to reads, without the reads of scans.
 //
-// While all its tasks wait for the disk, it loses the whole time. While only some wait, it is taken to lose a quarter. Memory pressure
-// counts twice, because the kernel works about as long to fill a page as to reclaim one.
+// While all its tasks wait for the disk, it loses the whole time. While only some wait, it is taken to lose a quarter. That time is divided
+// between reads and writes by their numbers. Memory pressure counts twice, because the kernel works about as long to fill a page as to
+// reclaim one.
 func (l *DiskLoad) lostSeconds() float64 {
 	waited := l.IOStallSeconds + (l.IOWaitSeconds-l.IOStallSeconds)/4
 	return (waited*l.Reads/(l.Reads+l.Writes) + 2*l.MemoryWaitSeconds*l.runningShare()) * (1 - l.scanShare())
@@ -109,7 +111,9 @@ func (l *DiskLoad) runningShare() float64 {
 // follows from their mean size. But reads of any size are no scan if the container waits for pages that the kernel has evicted, or
 // if page faults cause them, as the kernel reads a mapped file ahead of a scan before it faults.
 func (l *DiskLoad) scanShare() float64 {
+	// The share goes from 0 at a mean read of pageBytes to 1 at scanBytes, and cannot include the reads that major page faults caused.
 	share := max(0, min(1-l.MajorFaults/l.Reads, (l.ReadBytes/l.Reads-pageBytes)/(scanBytes-pageBytes)))
+	// Estimate the time in the kernel: the time not stalled on the disk, multiplied by the kernel's share of the CPU time if that is known.
 	inKernel := l.Seconds - l.IOStallSeconds
 	if l.SystemSeconds > 0 && l.CPUSeconds > l.SystemSeconds {
 		inKernel *= max(l.SystemSeconds/l.CPUSeconds, leastKernelShare*share)
@@ -124,7 +128,9 @@ func (l *DiskLoad) scanShare() float64 {
 // a CPU, or thrashing would go unnoticed on a busy node.
 func (l *DiskLoad) isCostly() bool {
 	lost := l.lostSeconds()
-	return lost >= minLostTime*max(l.Seconds-l.CPUStallSeconds, l.Seconds/10) || lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
+	losesMuchTime := lost >= minLostTime*max(l.Seconds-l.CPUStallSeconds, l.Seconds/10)
+	losesMuchWork := lost >= minLostTimeOfIdle*l.Seconds && l.CPUSeconds > 0 && lost >= minLostWork*(lost+l.CPUSeconds)
+	return losesMuchTime || losesMuchWork
 }
 
 // ReadShortage is a time in which a container has lost much of its time to reads from disk.
@@ -135,7 +141,8 @@ type ReadShortage struct {
 	ReadsPerCPUSecond float64 // while it thrashes; 0 if that is unknown
 }
 
-// Signal returns the metric and the value that report the shortage of a container with a memory limit.
+// Signal returns the metric and the value of the sample that reports the shortage to Tidemark's server. The value is the lost time in
+// percent for direct reads, and the container's memory limit for thrashing.
 func (s ReadShortage) Signal(limit int64) (metric string, value int64) {
 	if s.IsDirect {
 		return model.MetricDirectReads, int64(math.Ceil(100 * s.LostShare))
@@ -145,17 +152,18 @@ func (s ReadShortage) Signal(limit int64) (metric string, value int64) {
 
 // ThrashingDetector decides when one container has too little memory for the data in use.
 type ThrashingDetector struct {
-	reading     *reading // nil for most containers, which saves their memory; never changed, so that a detector can be copied
-	directPause float64  // seconds until direct reads are reported again
+	// reading is nil while the container reads little, as most do. It is replaced and never modified, so a detector can be copied.
+	reading     *reading
+	directPause float64 // seconds until direct reads are reported again
 }
 
 // reading is the load since a container began to read, or since the last decision.
 type reading struct {
-	first, sum DiskLoad
-	mostReads  float64 // the highest readsPerWork in that time
+	first, sum DiskLoad // the first load in that time, and the sum of all
+	mostReads  float64  // the highest readsPerWork in that time
 }
 
-// with returns the reading after another load, which may begin a new one. The receiver may be nil.
+// with returns a copy of the reading with another load added. If the receiver is nil or the load ends it, the result has only that load.
 func (r *reading) with(load DiskLoad) *reading {
 	next := reading{first: load}
 	if r != nil && !r.isEndedBy(load) {
@@ -166,17 +174,21 @@ func (r *reading) with(load DiskLoad) *reading {
 	return &next
 }
 
+// isEndedBy reports whether the situation has changed, so that the earlier loads no longer count: the memory has filled up, the limit has
+// changed, or the reads have jumped.
 func (r *reading) isEndedBy(load DiskLoad) bool {
 	hasFilledUp := load.isFull() && !r.first.isFull()
 	return hasFilledUp || load.LimitBytes != r.sum.LimitBytes || load.readsPerWork() > risingReads*r.sum.readsPerWork()
 }
 
 // Add takes the load since the last call. It reports a shortage about once a minute while the container thrashes, and every ten minutes
-// while its direct reads are costly. Pressure varies too much from one scrape to the next, so its average counts.
+// while its direct reads are costly. Pressure varies too much from one scrape to the next, so loads are added up for thrashingTime, and
+// then judged together. If their reads were costly and are not dying down, memory pressure decides. With pressure and full memory, the
+// container thrashes. Without pressure, and if the data does not stay in memory, the reads are direct.
 func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
 	d.directPause -= load.Seconds
-	reads := load.Reads >= minReadRate*load.Seconds && load.Seconds > 0
-	if !reads {
+	isReading := load.Reads >= minReadRate*load.Seconds && load.Seconds > 0
+	if !isReading {
 		d.reading = nil
 		return ReadShortage{}, false
 	}

@@ -5,8 +5,8 @@ import "time"
 // This file predicts an OOM kill from the growth of a container's memory, so that the limit can be raised before the kill happens.
 
 const (
-	// RaiseHorizon is how much later a raise may take effect if it is left to the next measurement. cAdvisor measures every 10 to 20
-	// seconds and at times 30, and a scrape and a resize follow.
+	// RaiseHorizon is how far ahead the growth is extrapolated. If the limit is not raised after this measurement, that long may pass until
+	// a raise after the next one takes effect. cAdvisor measures every 10 to 20 seconds and at times 30, and a scrape and a resize follow.
 	RaiseHorizon = 45 * time.Second
 	// Measurements in a container's first seconds are ignored, and none is extrapolated in its first minute.
 	startUp, warmUp = 15 * time.Second, time.Minute
@@ -15,7 +15,8 @@ const (
 	// maxTrendGap is the longest time between two measurements that still give a rate.
 	maxTrendGap = 5 * time.Minute
 
-	// These are shares of the limit.
+	// These are shares of the limit. Memory above nearLimit is a risk once it has risen by minRise. After a fall, memory has to pass the
+	// peak before it by up to peakMargin to count as rising again.
 	nearLimit  = 0.9
 	minRise    = 0.01
 	peakMargin = 0.05
@@ -24,7 +25,8 @@ const (
 // OOMRisk is how soon a container will run out of memory.
 type OOMRisk int
 
-// The levels of risk. RiskImminent is the signal model.MetricMemoryNearLimit.
+// The levels of risk. At RiskApproaching, the caller may measure more often. At RiskImminent, it tells the server, so that the limit is
+// raised.
 const (
 	RiskNone OOMRisk = iota
 	RiskApproaching
@@ -39,14 +41,18 @@ type MemoryTrend struct {
 	time   time.Time // of the last measurement
 	memory float64
 	rate   float64 // in bytes per second, up to the last measurement
-	base   float64 // what a rise near the limit is measured from, so that a slow leak adds up
+	base   float64 // the memory that minRise counts from; it stays put above nearLimit, so that a slow leak adds up
 
 	// Memory that has fallen from a peak, as after a garbage collection, is not rising until it clearly passes that peak.
-	recentPeaks [2]float64 // of this period and the one before
+	recentPeaks [2]float64 // the highest peak with its margin, in this peakPeriod and in the one before
 	periodStart time.Time
 }
 
 // Add takes a measurement and the limit that it was made under, which is 0 if there was none.
+//
+// Only memory that is rising beyond its recent peaks is a risk. The risk is imminent if the memory is near the limit, or if it is above
+// half of the limit and its steady growth will reach the limit within RaiseHorizon. It is approaching if the latest rate would reach the
+// limit within four times that.
 func (t *MemoryTrend) Add(at time.Time, memoryBytes, limitBytes int64) OOMRisk {
 	if at.Sub(t.Started) < startUp || !at.After(t.time) {
 		return RiskNone
@@ -73,6 +79,7 @@ func (t *MemoryTrend) Add(at time.Time, memoryBytes, limitBytes int64) OOMRisk {
 	}
 
 	isNear := memory > nearLimit*limit && memory-before.base >= minRise*limit
+	// A single jump is no trend: the previous interval must have grown at more than a quarter of the present rate.
 	isSteady := at.Sub(t.Started) >= warmUp && before.rate > t.rate/4
 	steadyRate := min(t.rate, (t.rate+before.rate)/2)
 	switch {

@@ -1,6 +1,10 @@
 // Package kube has each rule about Kubernetes that more than one source or agent needs: how workloads map to services, which
 // containers count, what an OOM kill is, when memory is near its limit, and what an autoscaler scales by. The mapping works on plain
 // data, so that sources agree whether they read the API server or Prometheus.
+//
+// A service is one container of a workload with all its replicas, and is the unit that Tidemark sizes. A source reports services and their
+// usage to the server. An agent applies the sizes that the server recommends. An engine is a database or a runtime with a memory setting of
+// its own, such as a heap size. A release is one revision of a pod template.
 package kube
 
 import (
@@ -18,7 +22,7 @@ import (
 type Ref struct {
 	Cluster   string
 	Namespace string
-	Kind      string // such as StatefulSet, or StatefulSet.apps.kruise.io; see operator.KindOf
+	Kind      string // such as StatefulSet; with the API group if the name is ambiguous, as in StatefulSet.apps.kruise.io
 	Name      string
 }
 
@@ -26,29 +30,29 @@ type Ref struct {
 type Workload struct {
 	Ref
 	UID      string            // empty if unknown
-	Labels   map[string]string // see Labels
-	Replicas int32             // desired, or else the number of live pods; with 0 it is asleep
-	HasJobs  bool              // its pods belong to Jobs; a CronJob need not say so
+	Labels   map[string]string // the result of the function Labels
+	Replicas int32             // desired, or else the number of live pods
+	HasJobs  bool              // its pods belong to Jobs; may be false for a CronJob, so ask RunsJobs
 	IsOwned  bool              // it has a controller itself; false if that is unknown
-	OptedOut bool              // another workload with the same service name is preferred; see Resolve
+	OptedOut bool              // it forbids changes, so another workload with the same service name is preferred
 	Pods     []Pod             // neither finished nor being deleted
 
-	Template      []Container // those of its pod template with the init containers, if the source sees that
-	MemorySetting string      // its annotation labelname.MemorySetting
-	CopiedTo      string      // the name of its Ref.Copy, if it has one
+	Template      []Container // the containers and init containers of its pod template, if the source sees that
+	MemorySetting string      // the engine's memory setting, if an annotation of the workload states it
+	CopiedTo      string      // the workload to which a tool for canary releases copies its template, or ""
 
 	Recreated  time.Time // when it replaced another of its name, if a source without UIDs has seen that
 	RunSamples int       // how often a recent run of its Jobs was measured; 0 if the source knows of none
 
-	Killed []KilledContainer // also of live pods that are left out of Pods
+	Killed []KilledContainer // the OOM-killed containers, also of live pods that are left out of Pods
 
-	Shortages      []Shortage // of any of its pods
-	WantedReleases []string   // those that should have pods, if the source can tell
+	Shortages      []Shortage // the releases and containers that have run out of memory, or nearly
+	WantedReleases []string   // the releases that should have pods, if the source can tell
 
-	SettingsInRequest []string // the containers whose memory request its operator compares with the setting of their engine
+	SettingsInRequest []string // the containers for which its operator refuses a memory request below the engine's setting
 
-	Team, NamespaceTeam TeamSettings // from its own annotations, and from those of its namespace
-	AnnotationsMissing  string       // the value of labelname.AnnotationsMissing
+	Team, NamespaceTeam TeamSettings // Tidemark's settings in its own annotations, and in those of its namespace
+	AnnotationsMissing  string       // a metric or a resource that may have such settings, but that the source cannot read
 }
 
 // RunsJobs reports whether the workload's pods end by themselves.
@@ -57,7 +61,7 @@ func (w *Workload) RunsJobs() bool { return w.HasJobs || w.Kind == "CronJob" }
 // Pod is a replica of a workload.
 type Pod struct {
 	Name           string
-	Release        string // see ReleaseOf; empty if it is unknown
+	Release        string // a hash of its template or its images; empty if it is unknown
 	Created        time.Time
 	Containers     []Container // without init containers that run once
 	Inits          []Container // the init containers that run once
@@ -67,18 +71,18 @@ type Pod struct {
 
 // PodFacts are what matters about a pod beside its containers. They become labels of its services.
 type PodFacts struct {
-	Stateful                 bool // it has data; see FactsOf
+	Stateful                 bool // it has data: a persistent volume, or a StatefulSet or custom resource as its controller
 	HasCustomOwner           bool // its own controller is a custom resource
 	PodLevelResources        bool
-	IsBurstable              bool   // its QoS class; false if that is unknown
-	NodeMemory               int64  // the allocatable bytes of its node; 0 if unknown
-	NodeHasData              bool   // a pod on its node has data; false if that is unknown
-	Priority                 string // the value of labelname.Priority
-	MemorySetting            string // its annotation labelname.MemorySetting
-	KilledInit, CrashingInit string // an init container that keeps it from starting
-	Team                     TeamSettings
-	EvictableBy              string // the value of labelname.EvictableBy
-	IsUnscheduled            bool   // it has no node yet; false if that is unknown
+	IsBurstable              bool         // its QoS class; false if that is unknown
+	NodeMemory               int64        // the allocatable bytes of its node; 0 if unknown
+	NodeHasData              bool         // a pod on its node has data; false if that is unknown
+	Priority                 string       // "negative", "unknown" if the source cannot see the value of its class, or else ""
+	MemorySetting            string       // the engine's memory setting, if an annotation of the pod states it
+	KilledInit, CrashingInit string       // an init container that keeps it from starting
+	Team                     TeamSettings // Tidemark's settings in its annotations and labels
+	EvictableBy              string       // the node autoscaler that may evict it, or ""
+	IsUnscheduled            bool         // it has no node yet; false if that is unknown
 }
 
 // DeploymentConfig is OpenShift's kind of workload that has a ReplicationController for each release.
@@ -91,12 +95,12 @@ type Container struct {
 	NativeSidecar bool  // an init container that keeps running
 	MemoryUsage   int64 // 0 if unknown
 
-	SlowCPUResize    string // the value of labelname.SlowCPUResize
-	SlowMemoryResize string // the value of labelname.SlowMemoryResize
-	CPUReadAtStart   string // the value of labelname.CPUReadAtStart
+	SlowCPUResize    string // why its CPU cannot change often, such as "restart" if a resize restarts it; or ""
+	SlowMemoryResize string // the same for memory
+	CPUReadAtStart   string // the environment variable that passes it its CPU at its start, or ""
 	Engine           string // the database or runtime that it seems to run; see the package engines
 	SettingIsDefault bool   // the engine's memory setting is its default
-	MayBeBoosted     bool   // it is starting, and the source cannot tell whether more CPU than its service has is a Boost
+	MayBeBoosted     bool   // it is starting, and the source cannot tell whether it has extra CPU only for its start
 }
 
 // Resources are in millicores and bytes. 0 means that the container has no such request or limit.
@@ -121,6 +125,7 @@ func WorkloadOf(controller Ref, controllerOf func(Ref) (Ref, bool)) (Ref, bool) 
 		}
 	}
 	switch model.KindName(controller.Kind) {
+	// kube-state-metrics writes "<none>" for a pod without an owner. A Node owns static pods.
 	case "", "<none>", "Node", "Job":
 		return Ref{}, false
 	default:
@@ -152,6 +157,7 @@ func ParseServiceName(text string) (*template.Template, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A trial run finds unknown fields. Missing labels become errors only after it, because the trial has no labels.
 	if err := name.Execute(&strings.Builder{}, nameFields{}); err != nil {
 		return nil, err
 	}
@@ -161,7 +167,7 @@ func ParseServiceName(text string) (*template.Template, error) {
 // ServiceName returns the name of the main container's service. It fails if the template uses a label that the workload lacks.
 func (w *Workload) ServiceName(name *template.Template) (string, error) {
 	var text strings.Builder
-	base, group := w.cutGroup()
+	base, group := w.cutGroup() // A group is a copy that the agent has made of a base workload, with another size.
 	fields := nameFields{w.Cluster, w.Namespace, strings.ToLower(model.KindName(w.Kind)), model.APIGroup(w.Kind), base, w.Labels}
 	if err := name.Execute(&text, fields); err != nil {
 		return "", err

@@ -10,7 +10,8 @@ import (
 )
 
 // This file writes the simulated fleet into ClickHouse: samples of its present usage, its sizes, and its history. The history is made of
-// slots, each of which sums up ten minutes of a service's usage.
+// slots, each of which sums up ten minutes of a service's usage. A service is one container of a workload with all its replicas, and the
+// parameter i is its index in Fleet.Services.
 
 // Tables is where a fleet is written, such as a *clickhouse.DB.
 type Tables interface {
@@ -34,7 +35,7 @@ func (f *Fleet) Scrape(ctx context.Context, tables Tables, at time.Time, service
 			add(model.MetricCPU, use.CPUCores)
 			add(model.MetricMemory, use.MemoryBytes)
 			add(model.MetricPageCache, use.CacheBytes)
-			if use.Refuses {
+			if use.Refuses { // It rejects requests for lack of memory. The sample has the limit at which it does.
 				add(model.MetricMemoryRefusal, float64(f.MemoryLimit(i)))
 			}
 		}
@@ -42,7 +43,7 @@ func (f *Fleet) Scrape(ctx context.Context, tables Tables, at time.Time, service
 	return tables.SaveSamples(ctx, samples)
 }
 
-// SaveSizes writes what services have now, as their platform would. Services are named by their index.
+// SaveSizes writes the present requests, limits and replicas of services, as their platform would. Services are named by their index.
 func (f *Fleet) SaveSizes(ctx context.Context, tables Tables, at time.Time, services ...int) error {
 	rows := make([]model.Service, len(services))
 	for n, i := range services {
@@ -51,7 +52,7 @@ func (f *Fleet) SaveSizes(ctx context.Context, tables Tables, at time.Time, serv
 	return tables.SaveSizes(ctx, rows)
 }
 
-// Allocation returns what a service has now, as a row with the given time.
+// Allocation returns the present requests, limits and replicas of a service, as a row for Tables.SaveSizes with the given time.
 func (f *Fleet) Allocation(i int, at time.Time) model.Service {
 	service, state := &f.Services[i], f.state(i)
 	return model.Service{
@@ -64,14 +65,15 @@ func (f *Fleet) History(i int, now time.Time) []recommender.Slot {
 	var slots []recommender.Slot
 	start := now.Add(-recommender.Window).Truncate(recommender.SlotLength)
 	for ; start.Before(now); start = start.Add(recommender.SlotLength) {
-		if slot := f.Slot(i, start); slot.CPUReplicas+slot.MemoryReplicas > 0 { // A recording may begin later.
+		if slot := f.Slot(i, start); slot.CPUReplicas+slot.MemoryReplicas > 0 { // A recorded service may have less than 8 days.
 			slots = append(slots, slot)
 		}
 	}
 	return slots
 }
 
-// Slot returns what a service uses in ten minutes, with its present size.
+// Slot returns what a service uses in ten minutes, with its present size. One measurement in the middle stands for the whole time. The slot
+// has the usage of the busiest replica, the sum of CPU, and the number of replicas that had a measurement.
 func (f *Fleet) Slot(i int, start time.Time) recommender.Slot {
 	slot := recommender.Slot{Start: start.Unix()}
 	for replica := range int(f.Services[i].Size.Replicas) {
@@ -86,7 +88,7 @@ func (f *Fleet) Slot(i int, start time.Time) recommender.Slot {
 			slot.MemoryReplicas++
 			slot.MemoryBytes = max(slot.MemoryBytes, int64(use.MemoryBytes))
 		}
-		if f.Services[i].Workload != nil {
+		if f.Services[i].Workload != nil { // Recorded services have no Workload, and their page cache is unknown.
 			slot.CacheKnown, slot.CacheBytes = true, max(slot.CacheBytes, int64(use.CacheBytes))
 		}
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Service is one service of a fleet.
+// Service is one container of a workload, with all its replicas.
 type Service struct {
-	Name     string // "tenant/name"
+	Name     string // "namespace/workload", or "namespace/workload:container" for a sidecar
 	Labels   map[string]string
-	Size     size.Size   // the initial one
-	Limits   size.Limits // the initial ones; if they are unknown, the size is the limit
-	Workload *tidemarkv1.Workload
-	Setting  recommender.Setting // its database's memory setting, such as shared_buffers; zero if it has none
+	Size     size.Size            // the initial requests and replicas
+	Limits   size.Limits          // the initial ones; if they are unknown, the size is the limit
+	Workload *tidemarkv1.Workload // nil for a recorded service
+	Setting  recommender.Setting  // its database's memory setting, such as shared_buffers; zero if it has none
 	// Demand returns what a replica would use if it had all it wants. Amounts that are not known are 0.
 	Demand func(replica int, at time.Time) Use
 }
@@ -31,8 +31,8 @@ type Use struct {
 	MemoryBytes float64
 	Refuses     bool // it refuses requests for lack of memory
 
-	CacheBytes float64 // of its data in the page cache, which takes what the limit leaves
-	HotBytes   float64 // of its data that it reads all the time; it thrashes if the cache is smaller
+	CacheBytes float64 // its data in the page cache, which can only use the memory that is left below the limit
+	HotBytes   float64 // the data that it reads all the time; it thrashes if the cache is smaller
 }
 
 // Replicas returns the names of the service's replicas.
@@ -60,8 +60,8 @@ type Fleet struct {
 type state struct {
 	size       size.Size
 	limits     size.Limits
-	minMemory  float64 // bytes
-	surgeCores float64
+	minMemory  float64 // the least demand in bytes, as set by FillMemory
+	surgeCores float64 // the least demand until surgeEnd, as set by Surge
 	surgeEnd   time.Time
 }
 
@@ -138,4 +138,5 @@ func (f *Fleet) Use(i, replica int, at time.Time) Use {
 	return use
 }
 
+// limit returns the limit of a resource, or the request if no limit is known.
 func (s state) limit(r size.Resource) int64 { return max(s.size.Get(r), s.limits.Get(r)) }

@@ -12,14 +12,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file generates a fleet of database services from a seed. Each workload has a size that fits its peak usage, and requests that are
-// some multiple of that size. Its usage over time follows one of the patterns at the end of the file, such as a daily wave.
+// This file generates a fleet of database services from a seed. A service is one container of a workload, and a tenant is a namespace. Each
+// workload has a size that fits its peak usage, and requests that are some multiple of that size. Its usage over time follows one of the
+// patterns at the end of the file, such as a daily wave.
 
 // database is a kind of service, with its own way of using what it has.
 type database struct {
 	name    string
 	load    func(seed uint64, at time.Time) load
-	sidecar string
+	sidecar string // the name of its sidecar container, for the workloads that get one
 }
 
 var (
@@ -29,7 +30,7 @@ var (
 	databases = []database{
 		postgres, postgres, mysql, analytics, {"redis", growing, "sentinel"}, {"kafka", steady, "exporter"}, {"opensearch", restarts, "exporter"},
 	}
-	// tenants are ordered by how many services they have.
+	// tenants that come earlier get more services, because randomWorkload takes the lower of two random indexes.
 	tenants = []string{
 		"shop", "analytics", "payments", "logistics", "media", "staging", "identity", "games", "ads", "travel", "support", "research", "trial",
 	}
@@ -57,15 +58,15 @@ type workload struct {
 	tenant, name            string
 	database                database
 	cores, gib, replicas    int64         // the size that fits
-	cpuFactor, memoryFactor float64       // its requests, as multiples of that
-	slack                   load          // the share of the size that fits which it never uses
+	cpuFactor, memoryFactor float64       // its requests, as multiples of cores and gib
+	slack                   load          // the share of cores and gib that it never uses
 	burstable               bool          // the memory limit is above the request
 	guaranteed              bool          // the CPU limit equals the request
 	growth                  float64       // by what share its memory usage has grown each day
 	spikeAgo                time.Duration // when its memory usage was a third higher for half an hour; 0 is never
-	data                    float64       // on disk, as a multiple of the memory that fits
-	hotAgo                  time.Duration // since when it reads more data all the time than its cache holds; 0 is never
-	sidecar, pinned         bool
+	data                    float64       // the size of its data on disk, as a multiple of gib; 0 picks one by the seed
+	hotAgo                  time.Duration // how long ago it began to thrash, by reading more than its cache holds; 0 is never
+	sidecar, pinned         bool          // it has a sidecar; it gets PinnedLabel
 }
 
 // examples are the first workloads of every fleet, so that a small one has them too.
@@ -130,21 +131,24 @@ func randomWorkload(random *rand.Rand) workload {
 		w.slack = load{cpu: 0.1 * random.Float64(), memory: 0.08 * random.Float64()}
 	}
 	if random.IntN(12) == 0 {
-		w.spikeAgo = time.Duration(2+random.IntN(188)) * time.Hour // also before the first scale-down
+		w.spikeAgo = time.Duration(2+random.IntN(188)) * time.Hour // anywhere in the last 8 days, so some come before the first scale-down
 	}
 	return w
 }
 
+// mainContainer returns the service of the workload's database container. The seed decides all that is random about it.
 func (w workload) mainContainer(seed uint64, now time.Time) Service {
 	cores, bytes := float64(w.cores), float64(w.gib<<30)
-	has := size.Size{CPUMillis: int64(1000 * cores * w.cpuFactor), MemoryBytes: int64(bytes * w.memoryFactor), Replicas: w.replicas}
-	limits := size.Limits{Known: true, CPUMillis: has.CPUMillis * 3 / 2, MemoryBytes: has.MemoryBytes}
+	requests := size.Size{CPUMillis: int64(1000 * cores * w.cpuFactor), MemoryBytes: int64(bytes * w.memoryFactor), Replicas: w.replicas}
+	limits := size.Limits{Known: true, CPUMillis: requests.CPUMillis * 3 / 2, MemoryBytes: requests.MemoryBytes}
 	if w.guaranteed {
-		limits.CPUMillis = has.CPUMillis
+		limits.CPUMillis = requests.CPUMillis
 	}
 	if w.burstable {
-		limits.MemoryBytes = has.MemoryBytes * 3 / 2
+		limits.MemoryBytes = requests.MemoryBytes * 3 / 2
 	}
+	// data is what the page cache would hold if it had room. hot is what a thrashing workload reads all the time, which is more than the
+	// memory that fits. The seed is divided by 3 so that the choice is independent of the tier below.
 	data, hot := bytes*cmp.Or(w.data, []float64{0.02, 0.05, 0.1, 0.2, 5}[seed/3%5]), 1.1*bytes
 	cores, bytes = cores*(1-w.slack.cpu), bytes*(1-w.slack.memory)
 	labels := map[string]string{"database": w.database.name, "tier": []string{"gold", "silver", "silver"}[seed%3]}
@@ -152,7 +156,7 @@ func (w workload) mainContainer(seed uint64, now time.Time) Service {
 		labels[PinnedLabel] = "true"
 	}
 	return Service{
-		Name: w.tenant + "/" + w.name, Labels: labels, Size: has, Limits: limits, Workload: w.container(w.database.name),
+		Name: w.tenant + "/" + w.name, Labels: labels, Size: requests, Limits: limits, Workload: w.container(w.database.name),
 		Setting: w.database.settingOf(bytes),
 		Demand: func(replica int, at time.Time) Use {
 			load, ago := w.database.load(seed, at), max(0, now.Sub(at))
@@ -175,12 +179,13 @@ func (w workload) mainContainer(seed uint64, now time.Time) Service {
 	}
 }
 
-// settingOf returns the setting of a database that uses up to so much memory, if its kind has one.
+// settingOf returns the configured cache size of a database that uses up to so much memory, or zero if its kind has no such setting.
 func (d database) settingOf(bytes float64) recommender.Setting {
 	name := map[string]string{"postgres": "shared_buffers", "mysql": "innodb_buffer_pool_size"}[d.name]
 	if name == "" {
 		return recommender.Setting{}
 	}
+	// The cache is 60 % of the peak usage, rounded down to 128 MiB. FloorBytes adds a tenth for what the database needs beside it.
 	setting := int64(0.6*memoryShare*bytes) >> 27 << 27
 	return recommender.Setting{Engine: d.name, Name: name, Bytes: setting, FloorBytes: setting + setting/10, Mode: recommender.SettingFixed}
 }
@@ -240,6 +245,8 @@ func restarts(seed uint64, at time.Time) load {
 	return load{cpu: 0.9 + 0.1*noise(seed, slot(at, 30*time.Minute)), memory: min(1, 0.3+0.7*since/3600)}
 }
 
+// slot numbers the intervals of some length since 1970, and returns the one that a time is in. Noise for that number is constant during the
+// interval.
 func slot(at time.Time, length time.Duration) uint64 {
 	return uint64(at.Unix()) / uint64(length/time.Second)
 }

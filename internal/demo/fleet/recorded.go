@@ -15,8 +15,8 @@ import (
 
 const day = 24 * time.Hour
 
-// Load returns up to limit services that replay the usage recorded in a CSV file. Each recording is shifted so that it ends at now, and
-// after that its last day repeats. A service that was recorded for less than a day is left out.
+// Load returns up to limit services (simulated containers) that replay the usage recorded in a CSV file. Each recording is shifted so that
+// it ends at now, and after that its last day repeats. A service that was recorded for less than a day is left out.
 //
 // The optional file of services has their requests. A request that it lacks is derived from the peak usage.
 func Load(usageFile, servicesFile string, limit int, now time.Time) ([]Service, error) {
@@ -59,32 +59,35 @@ func newRecording(samples []backtest.Sample, now time.Time) *recording {
 	return &recording{samples: slices.Clone(samples[first:]), shift: now.Sub(time.Unix(end, 0))}
 }
 
+// service returns a service with one replica that replays the recording. Where its requests were not recorded, they are chosen so that the
+// peak usage is cpuShare and memoryShare of them, rounded up to 250 millicores and 256 MiB.
 func (r *recording) service(recorded *backtest.Service) Service {
-	var most Use
+	var peak Use
 	for _, sample := range r.samples {
-		most.CPUCores = max(most.CPUCores, sample.CPUMillis/1000)
-		most.MemoryBytes = max(most.MemoryBytes, sample.MemoryBytes)
+		peak.CPUCores = max(peak.CPUCores, sample.CPUMillis/1000)
+		peak.MemoryBytes = max(peak.MemoryBytes, sample.MemoryBytes)
 	}
-	has := size.Size{CPUMillis: recorded.Provisioned.CPUMillis, MemoryBytes: recorded.Provisioned.MemoryBytes, Replicas: 1}
-	if has.CPUMillis == 0 {
-		has.CPUMillis = 250 * int64(math.Ceil(4*most.CPUCores/cpuShare))
+	requests := size.Size{CPUMillis: recorded.Provisioned.CPUMillis, MemoryBytes: recorded.Provisioned.MemoryBytes, Replicas: 1}
+	if requests.CPUMillis == 0 {
+		requests.CPUMillis = 250 * int64(math.Ceil(4*peak.CPUCores/cpuShare))
 	}
-	if has.MemoryBytes == 0 && most.MemoryBytes == 0 {
-		has.MemoryBytes = has.CPUMillis << 22 // 4 GiB for each core or so
-	} else if has.MemoryBytes == 0 {
-		has.MemoryBytes = int64(math.Ceil(most.MemoryBytes/memoryShare/(1<<28))) << 28
+	if requests.MemoryBytes == 0 && peak.MemoryBytes == 0 {
+		requests.MemoryBytes = requests.CPUMillis << 22 // 4 GiB for each core or so
+	} else if requests.MemoryBytes == 0 {
+		requests.MemoryBytes = int64(math.Ceil(peak.MemoryBytes/memoryShare/(1<<28))) << 28
 	}
 	return Service{
-		Name: "recorded/" + strings.ReplaceAll(recorded.Name, "/", "-"), Size: has, Demand: r.demand, Labels: recorded.Labels,
+		Name: "recorded/" + strings.ReplaceAll(recorded.Name, "/", "-"), Size: requests, Demand: r.demand, Labels: recorded.Labels,
 	}
 }
 
-// demand returns the recorded usage at a time. A sample stands for the time before it, for half an hour at most.
+// demand returns the recorded usage at a time. That is the first sample at or after that time. If the next sample is more than half an hour
+// away, the recording has a gap, and the usage is unknown.
 func (r *recording) demand(_ int, at time.Time) Use {
 	at = at.Add(-r.shift)
 	end := time.Unix(r.samples[len(r.samples)-1].Time, 0)
 	if beyond := at.Sub(end); beyond > 0 {
-		at = end.Add(beyond%day - day)
+		at = end.Add(beyond%day - day) // After the end, the last day repeats.
 	}
 	next := sort.Search(len(r.samples), func(i int) bool { return r.samples[i].Time >= at.Unix() })
 	if next == len(r.samples) || r.samples[next].Time-at.Unix() > 30*60 {

@@ -20,7 +20,8 @@ import (
 const (
 	maxRecordBytes = 4 << 20
 
-	// Recorded usage compresses about 10 to 1. Small files may have any ratio.
+	// A gzip file may expand to maxGzipRatio times its size, which is far above the 10 to 1 of recorded usage. Up to smallGzipSize bytes of
+	// text, any ratio is accepted.
 	maxGzipRatio  = 100
 	smallGzipSize = 2 << 20
 )
@@ -30,16 +31,16 @@ var ErrLongRecord = fmt.Errorf("longer than the limit of %d MiB", maxRecordBytes
 
 var errNotUTF8 = errors.New(`the line is not UTF-8: save it as UTF-8, which Excel calls "CSV UTF-8"`)
 
-// File is a text file or pipe, decompressed and converted to UTF-8. Text in any other encoding than that and UTF-16 with a
-// byte-order mark is refused, because its names and labels would silently match nothing.
+// File is a text file or pipe, decompressed and converted to UTF-8. It must be UTF-8, or UTF-16 with a byte-order mark. Other encodings are
+// refused, because names with wrongly decoded letters would silently fail to match.
 type File struct {
 	Path string
-	Head []byte // the start of the text
+	Head []byte // the first maxRecordBytes of the text, for finding the header; Read returns them too
 
 	file        *os.File
 	text        io.Reader
-	crOnly      bool // lines end with CR
-	recordBytes int
+	crOnly      bool // lines end with a carriage return alone, which Read turns into a line feed
+	recordBytes int  // read since BeginRecord
 	linesRead   int
 }
 
@@ -60,6 +61,7 @@ func Open(path string) (*File, error) {
 	return f, nil
 }
 
+// readHead sets up decompression and decoding, fills Head, and finds out how lines end.
 func (f *File) readHead() error {
 	content, err := decompress(f.file)
 	if err != nil {
@@ -67,6 +69,7 @@ func (f *File) readHead() error {
 	}
 	content = transform.NewReader(textfile.Decode(content), encoding.UTF8Validator)
 	f.Head, err = io.ReadAll(io.LimitReader(content, maxRecordBytes))
+	// This is the signature of ZIP, which .xlsx files use. It is checked before err, which would only say that the bytes are not UTF-8.
 	if bytes.HasPrefix(f.Head, []byte("PK\x03\x04")) {
 		return errors.New("this is a spreadsheet or a ZIP archive: save the table as CSV")
 	}
@@ -108,6 +111,7 @@ func (f *File) Read(p []byte) (int, error) {
 // Close closes the file.
 func (f *File) Close() error { return f.file.Close() }
 
+// decompress returns the content of a file, and unpacks it if it begins with the signature of gzip.
 func decompress(file io.Reader) (io.Reader, error) {
 	buffered := bufio.NewReaderSize(file, 64<<10)
 	if magic, _ := buffered.Peek(2); string(magic) != "\x1f\x8b" {

@@ -25,16 +25,18 @@ type Table struct {
 	row  []string
 	err  error
 
-	timeLayout  int   // the one that fit last
-	decimalMark byte  // 0 until a number has shown it
-	ambiguous   error // about the first number such as 1,234, which only a decimal comma elsewhere explains
+	timeLayout  int  // the index in timeLayouts that parsed the last date, and is tried first
+	decimalMark byte // '.' or ','; 0 until a number has shown which the file uses
+	// ambiguous is the error for the first number such as 1,234, whose comma may mark decimals or thousands. Such a number is read
+	// as a decimal. The error is reported after the last row, unless another number has shown that the file uses decimal commas.
+	ambiguous error
 }
 
-// Table finds the header: the first row that has a column of this name, with any separator. Rows above it are titles.
-// After an error, nothing has been read and another name may be tried.
+// Table finds the header: the first row that has a column of this name, with any separator. Rows above it, such as the title of a report,
+// are skipped. After an error, nothing has been read and another name may be tried.
 func (f *File) Table(column string) (*Table, error) {
 	lines := f.Head
-	if len(lines) == maxRecordBytes { // the last one is cut off
+	if len(lines) == maxRecordBytes { // Head is only the start of the file, so drop its last line, which is incomplete.
 		lines = lines[:bytes.LastIndexByte(lines, '\n')+1]
 	}
 	for _, separator := range separators {
@@ -63,14 +65,15 @@ func (f *File) newTable(separator rune, titles int) *Table {
 func newReader(text io.Reader, separator rune) *csv.Reader {
 	reader := csv.NewReader(text)
 	reader.Comma, reader.FieldsPerRecord, reader.ReuseRecord = separator, -1, true
-	reader.TrimLeadingSpace = separator != '\t' // it would swallow empty fields
+	reader.TrimLeadingSpace = separator != '\t' // With tabs as separators, trimming would drop empty fields.
 	return reader
 }
 
+// explainNoHeader returns the most likely reason why no row has a column of this name.
 func (f *File) explainNoHeader(column string) string {
 	first, _, _ := bytes.Cut(bytes.TrimSpace(f.Head), []byte("\n"))
 	switch {
-	case len(f.Head) == maxRecordBytes && len(first) == len(bytes.TrimSpace(f.Head)):
+	case len(f.Head) == maxRecordBytes && len(first) == len(bytes.TrimSpace(f.Head)): // All of Head is a single line.
 		return "the first row is " + ErrLongRecord.Error()
 	case len(first) == 0:
 		return "the file is empty"
@@ -91,7 +94,7 @@ func foldName(r rune) rune {
 	return unicode.ToLower(r)
 }
 
-// Column returns the index of the column that has the first possible of these names, or -1.
+// Column returns the index of a column that may have any of several names, or -1. It tries the names in their order.
 func (t *Table) Column(names ...string) int {
 	for _, name := range names {
 		matches := func(have string) bool { return SameName(have, name) }
@@ -122,6 +125,7 @@ func (t *Table) Next() bool {
 		if isEmpty(t.row) || slices.Equal(t.row, t.Header) {
 			continue
 		}
+		// A row may be longer or shorter than the header only by empty fields, as trailing separators make them.
 		shared := min(len(t.row), len(t.Header))
 		if !isEmpty(t.row[shared:]) || !isEmpty(t.Header[shared:]) {
 			t.failf(":%d: wrong number of fields in %.80q: it has %d, the header %d; quote values that contain %q",
@@ -129,7 +133,7 @@ func (t *Table) Next() bool {
 		}
 		return t.err == nil
 	}
-	if t.err == nil && t.decimalMark != ',' {
+	if t.err == nil && t.decimalMark != ',' { // The file has ended without showing that commas mark decimals.
 		t.err = t.ambiguous
 	}
 	return false
@@ -139,6 +143,7 @@ func isEmpty(fields []string) bool {
 	return !slices.ContainsFunc(fields, func(field string) bool { return field != "" })
 }
 
+// read reads the next record into t.row. It returns false at the end of the file and after an error.
 func (t *Table) read() bool {
 	if t.err != nil {
 		return false
@@ -197,7 +202,7 @@ func (t *Table) fieldError(column int, remedy string) error {
 	return fmt.Errorf("%s:%d:%d: %.80s: %.40q is wrong: %s", t.file.Path, line, position, t.Header[column], t.Text(column), remedy)
 }
 
-// failf keeps the first error. The format continues the file's name.
+// failf keeps the first error. The message is appended to the file's path, so the format begins with ": " or ":LINE: ".
 func (t *Table) failf(format string, args ...any) {
 	if t.err == nil {
 		t.err = fmt.Errorf("%s%w", t.file.Path, fmt.Errorf(format, args...))

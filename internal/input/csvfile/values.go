@@ -19,7 +19,8 @@ type Quantity struct {
 // missing is how exports say that there is no value, in lower case.
 var missing = []string{"", "nan", "null", "none", "undefined", "na", "n/a", "#n/a", `\n`, "-"}
 
-// Amount returns a number from 0 to the quantity's maximum, and whether the field has one.
+// Amount returns the number in a column of the current row, multiplied by the factor of its unit. It returns false if the value is missing.
+// If the value is malformed, negative or above q.Max, it also records an error for Table.Err.
 func (t *Table) Amount(column int, q *Quantity) (float64, bool) {
 	digits, unit := splitUnit(t.Text(column))
 	if digits == "" && t.Missing(column) {
@@ -55,14 +56,15 @@ func splitUnit(text string) (digits, unit string) {
 }
 
 var (
+	// These match numbers with thousands separators: 1 234,5 or 1'234.5, then 1,234.5, and then 1.234,5.
 	groupedBySpaces = regexp.MustCompile(`^[1-9]\d{0,2}([\pZ'’]\d{3})+([.,]\d+)?$`)
 	groupedByCommas = regexp.MustCompile(`^[1-9]\d{0,2}(,\d{3})+(\.\d+)?$`)
 	groupedByPoints = regexp.MustCompile(`^[1-9]\d{0,2}(\.\d{3})+(,\d+)?$`)
 	groupingSpace   = regexp.MustCompile(`[\pZ'’]`)
 )
 
-// number reads a number with a decimal point or comma, and any thousands separator. All numbers of a file must agree on
-// the decimal mark: that tells 1,234 from 1.234.
+// number reads a number with a decimal point or comma, and any thousands separator. All numbers of a file must use the same decimal mark,
+// because only the other numbers can show whether 1,234 is about one or about a thousand.
 func (t *Table) number(column int, text string) (float64, bool) {
 	if value, err := strconv.ParseFloat(text, 64); err == nil {
 		if t.decimalMark != '.' && strings.Contains(text, ".") {
@@ -74,6 +76,8 @@ func (t *Table) number(column int, text string) (float64, bool) {
 	case groupedBySpaces.MatchString(text):
 		return t.number(column, groupingSpace.ReplaceAllString(text, ""))
 	case groupedByCommas.MatchString(text) && len(text) <= len("999,999") && !strings.Contains(text, "."):
+		// A number such as 1,234 is read as a decimal for now. Table.Next reports this error after the last row, unless another number has
+		// shown that the file uses decimal commas.
 		if t.ambiguous == nil {
 			t.ambiguous = t.fieldError(column, "the comma may mark decimals or thousands: write a decimal point and no thousands separator")
 		}
@@ -128,6 +132,7 @@ func (t *Table) Time(column int) int64 {
 	return 0
 }
 
+// date parses a text with any of timeLayouts. It begins with the layout that worked last, since a file usually has only one.
 func (t *Table) date(text string) (time.Time, bool) {
 	for range timeLayouts {
 		if date, err := time.Parse(timeLayouts[t.timeLayout], text); err == nil {

@@ -21,8 +21,9 @@ type settings struct {
 	SigV4 *sigv4.SigV4Config      `yaml:"sigv4"`
 }
 
-// NewClient returns a client with the credentials, TLS and proxy settings in a file. Without a file it has Prometheus' defaults.
-// Its transport has the default limits of httpguard, which httpguard.New replaces.
+// NewClient returns a client with the credentials, TLS and proxy settings in a file. Without a file it has Prometheus' defaults. Its
+// transport limits the size and the time of a response to the defaults of the package httpguard. For other limits, wrap the transport with
+// httpguard.New.
 func NewClient(path string, options ...config.HTTPClientOption) (*http.Client, error) {
 	s := settings{HTTP: config.DefaultHTTPClientConfig}
 	if path == "" {
@@ -43,6 +44,8 @@ func NewClient(path string, options ...config.HTTPClientOption) (*http.Client, e
 	return client, nil
 }
 
+// newClient builds two transports. One sends the login, which is any kind of credentials, and is used for the server that the caller
+// addresses. The other has no credentials, and is used after a redirect to another server.
 func (s *settings) newClient(options []config.HTTPClientOption) (*http.Client, error) {
 	if err := s.HTTP.Validate(); err != nil {
 		return nil, err
@@ -63,6 +66,8 @@ func (s *settings) newClient(options []config.HTTPClientOption) (*http.Client, e
 }
 
 func (s *settings) newLoginTransport(options []config.HTTPClientOption) (http.RoundTripper, error) {
+	// OAuth 2 is added below by a transport of our own. The one of Prometheus' library waits forever for a token, and posts the secret to
+	// wherever the token URL redirects.
 	withoutOAuth2 := s.HTTP
 	withoutOAuth2.OAuth2 = nil
 	transport, err := newTransport(withoutOAuth2, options)
@@ -81,7 +86,8 @@ func (s *settings) newLoginTransport(options []config.HTTPClientOption) (http.Ro
 	return transport, nil
 }
 
-// withoutLogin returns the settings for other servers: how to reach them and whom to trust, but no header and no client certificate.
+// withoutLogin returns the settings for a server to which a request is redirected: the proxy and the trusted certificates, but no header
+// and no client certificate.
 func (s *settings) withoutLogin() config.HTTPClientConfig {
 	tls := s.HTTP.TLSConfig
 	return config.HTTPClientConfig{

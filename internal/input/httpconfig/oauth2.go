@@ -27,7 +27,7 @@ type oauth2Transport struct {
 	client   *http.Client // for the token_url
 
 	lock       chan struct{} // guards the fields below, and can be waited for with a context
-	lastSecret string
+	lastSecret string        // the secret with which grant was made; its file may change at any time
 	grant      grant
 	token      *oauth2.Token
 }
@@ -38,6 +38,8 @@ type grant interface {
 }
 
 func newOAuth2Transport(base http.RoundTripper, settings *config.OAuth2, options []config.HTTPClientOption) (*oauth2Transport, error) {
+	// The secret is the client secret, or for the JWT grant the private key that signs the JWT. Prometheus' format can give it inline, in a
+	// file, or as a reference to a secret manager.
 	text, file, ref := settings.ClientSecret, settings.ClientSecretFile, settings.ClientSecretRef
 	if settings.GrantType == jwtGrant {
 		text, file, ref = settings.ClientCertificateKey, settings.ClientCertificateKeyFile, settings.ClientCertificateKeyRef
@@ -53,6 +55,7 @@ func newOAuth2Transport(base http.RoundTripper, settings *config.OAuth2, options
 	if err != nil {
 		return nil, fmt.Errorf("oauth2: %w", err)
 	}
+	// The request for a token has the secret in it, so it must not follow a redirect to another server.
 	client := &http.Client{Transport: httpguard.New(transport, httpguard.Limits{Redirects: httpguard.SameServer})}
 	return &oauth2Transport{base: base, settings: settings, secret: secret, client: client, lock: make(chan struct{}, 1)}, nil
 }
@@ -60,7 +63,7 @@ func newOAuth2Transport(base http.RoundTripper, settings *config.OAuth2, options
 func (o *oauth2Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	token, err := o.validToken(request.Context())
 	if err != nil {
-		if request.Body != nil {
+		if request.Body != nil { // A RoundTripper must close the body, even when it fails.
 			_ = request.Body.Close()
 		}
 		return nil, fmt.Errorf("oauth2: get a token from token_url: %w", err)
@@ -70,7 +73,8 @@ func (o *oauth2Transport) RoundTrip(request *http.Request) (*http.Response, erro
 	return o.base.RoundTrip(request)
 }
 
-// validToken returns the last token, unless that has expired or the secret has changed.
+// validToken returns the cached token. It fetches a new one if that has expired or the secret has changed. Its errors are printed, so they
+// leave out whatever may contain a secret.
 func (o *oauth2Transport) validToken(ctx context.Context) (*oauth2.Token, error) {
 	select {
 	case o.lock <- struct{}{}:
@@ -121,7 +125,7 @@ func (o *oauth2Transport) newGrant(secret string) grant {
 	}
 }
 
-// CloseIdleConnections closes those to the server and to the token_url.
+// CloseIdleConnections closes the idle connections to the server and to the token_url.
 func (o *oauth2Transport) CloseIdleConnections() {
 	o.client.CloseIdleConnections()
 	(&http.Client{Transport: o.base}).CloseIdleConnections()

@@ -22,7 +22,7 @@ const (
 	defaultBytes = 1 << 20
 	defaultTime  = 30 * time.Second
 
-	// maxErrorBytes is where the body of an answer is cut whose status is not 2xx.
+	// maxErrorBytes is how much is read of the body of an answer whose status is not 2xx.
 	maxErrorBytes = 1 << 20
 	// maxErrorLength bounds the errors of net/http, which quote a malformed header in full.
 	maxErrorLength = 1000
@@ -32,15 +32,15 @@ const (
 type Limits struct {
 	// Bytes bounds the body of an answer after decompression. By default it is 1 MiB.
 	Bytes int64
-	// Memory bounds an estimate of what all answers that are being read or kept take once they are decoded as JSON. By default there
-	// is no bound. See Keep.
+	// Memory bounds the estimated memory that the transport's answers take together once they are decoded as JSON. An answer counts until
+	// its body is closed, or longer if its request has a context from Keep. By default there is no bound.
 	Memory int64
 	// Time bounds a request from its start to the end of the answer, with all its redirects. By default it is 30 seconds.
 	Time time.Duration
 
-	Redirects Redirects
+	Redirects Redirects // which redirects are followed; by default those to any server, without the login
 
-	allowsWatches bool
+	allowsWatches bool // Kubernetes watches may outlast Time, and Bytes applies to each of their events
 }
 
 // Transport sends requests within limits. It leaves following redirects to an http.Client, and fails for those that are not allowed.
@@ -49,11 +49,12 @@ type Transport struct {
 	anonymous http.RoundTripper // nil if there is no way to send a request without the login
 	limits    Limits
 
-	memory atomic.Int64 // see Limits.Memory
+	memory atomic.Int64 // the current total that Limits.Memory bounds
 }
 
-// New returns a transport that sends requests with base, or with http.DefaultTransport if that is nil. Any other base may add a login,
-// so it follows no redirects to other servers. If base is a Transport itself, the limits replace its own.
+// New returns a transport that sends requests with base, or with http.DefaultTransport if that is nil. A base of the caller may add a login
+// to every request, so with such a base, redirects to other servers fail. If base is a Transport itself, the new limits replace its limits,
+// except that the stricter rule for redirects stays.
 func New(base http.RoundTripper, limits Limits) *Transport {
 	if base == nil {
 		return NewWithAnonymous(http.DefaultTransport, http.DefaultTransport, limits)
@@ -80,7 +81,7 @@ func Kubernetes(base http.RoundTripper) http.RoundTripper {
 	return New(base, Limits{Bytes: 256 << 20, Time: 2 * time.Minute, Redirects: SameServer, allowsWatches: true})
 }
 
-// exchange is what a request passes on to the one that follows its redirect.
+// exchange is the state that all requests in a chain of redirects share.
 type exchange struct {
 	deadline time.Time
 	// hasLeft says that a redirect has led to another server. That server chooses where the next one leads, so the login is not
@@ -90,6 +91,8 @@ type exchange struct {
 
 type exchangeKey struct{}
 
+// exchangeOf returns the state of the chain that a request continues, or a new state. When http.Client follows a redirect, it sets
+// request.Response to the redirecting response. RoundTrip has stored the state in the context of that response's request.
 func (t *Transport) exchangeOf(request *http.Request) exchange {
 	if request.Response != nil && request.Response.Request != nil {
 		if previous, ok := request.Response.Request.Context().Value(exchangeKey{}).(exchange); ok {
@@ -115,10 +118,10 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		finish()
 		return nil, err
 	}
-	// The text after the code is the server's, of any length, and errors quote it.
+	// A server can put any text of any length after the status code, and callers quote Status in errors. So use the standard text.
 	response.Status = strings.TrimSpace(fmt.Sprint(response.StatusCode, " ", http.StatusText(response.StatusCode)))
 	answer := &body{source: response.Body, transport: t, ctx: ctx, finish: finish, isError: response.StatusCode/100 != 2}
-	if response.Body == nil { // http.Client accepts that from the transports of tests.
+	if response.Body == nil { // http.Client tolerates a nil body, which fake transports in tests return.
 		answer.source = http.NoBody
 	}
 	response.Body = answer
@@ -133,7 +136,8 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	if t.isWatch(request) && !answer.isError {
 		answer.isWatch = true
 		timer.Stop()
-		// Informers ask the server to end a watch after some minutes. One that goes on has stalled, and the cache would go stale.
+		// Informers ask the server to end a watch after some minutes. A watch that lasts much longer than that has stalled, and the cache
+		// would go stale.
 		if seconds, err := strconv.ParseUint(request.URL.Query().Get("timeoutSeconds"), 10, 31); err == nil && seconds > 0 {
 			timer.Reset(time.Duration(seconds)*time.Second + t.limits.Time)
 		}
@@ -155,7 +159,7 @@ func (t *Transport) send(request *http.Request, state exchange) (*http.Response,
 	return t.base.RoundTrip(request)
 }
 
-// CloseIdleConnections closes those of the transports below.
+// CloseIdleConnections closes the idle connections of both wrapped transports.
 func (t *Transport) CloseIdleConnections() {
 	closeIdleConnections(t.base)
 	closeIdleConnections(t.anonymous)
@@ -170,7 +174,8 @@ func closeIdleConnections(transport http.RoundTripper) {
 	}
 }
 
-// timeoutError passes for the end of a context and for a timeout of the network, as callers ask for either.
+// timeoutError says that Limits.Time has passed. It matches context.DeadlineExceeded and also has the method Timeout of network errors,
+// because callers check for either.
 type timeoutError struct{ limit time.Duration }
 
 func (e timeoutError) Error() string {
@@ -192,6 +197,7 @@ func explain(ctx context.Context, err error) error {
 	return err
 }
 
+// shortError cuts the message of an error to maxErrorLength.
 type shortError struct{ err error }
 
 func (e shortError) Error() string { return fmt.Sprintf("%.*s…", maxErrorLength, e.err) }

@@ -26,8 +26,8 @@ const (
 	None
 )
 
-// RedirectsFor returns which redirects are harmless for an address that a user has given. Its query may hold a key, and most
-// redirects repeat the query.
+// RedirectsFor returns which redirects are harmless for an address that a user has given. A query may hold an API key, and most redirects
+// repeat the query. So an address with a query may only be redirected within its server.
 func RedirectsFor(address *url.URL) Redirects {
 	if address.RawQuery != "" {
 		return SameServer
@@ -39,7 +39,9 @@ var redirectCodes = []int{
 	http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect,
 }
 
-// checkRedirect returns the state for the request that follows a response, or an error if none may follow.
+// checkRedirect returns an error if a response is a redirect that must not be followed. Otherwise it returns the state for the next
+// request. state.hasLeft says that a redirect has led to another server. From then on, requests go without the login, through the transport
+// t.anonymous, which is nil if the login cannot be left out.
 func (t *Transport) checkRedirect(request *http.Request, response *http.Response, state exchange) (exchange, error) {
 	if state.hasLeft && asksForLogin(response) {
 		return state, fmt.Errorf("the server redirects to %s, which asks for a login (%s): a login is not sent to other servers, "+
@@ -71,7 +73,7 @@ func (t *Transport) checkRedirect(request *http.Request, response *http.Response
 	return state, nil
 }
 
-// asksForLogin reports whether a response is a refusal or a web page. No client reads web pages, so that is a page to log in.
+// asksForLogin reports whether a response is a refusal or a web page. Tidemark only calls APIs, so a web page is taken for a login form.
 func asksForLogin(response *http.Response) bool {
 	switch response.StatusCode {
 	case http.StatusUnauthorized, http.StatusForbidden:
@@ -103,8 +105,9 @@ func portOf(address *url.URL) string {
 // proxyPath matches the path at which a Kubernetes API server passes requests on to a Service, a pod or a node.
 var proxyPath = regexp.MustCompile(`^.*?/api/v1/(namespaces/[^/]+/(services|pods)|nodes)/[^/]+/proxy/`)
 
-// leavesProxy reports whether a redirect from behind the proxy of an API server leads anywhere else than to the same Service. A tenant
-// writes such a redirect, and could otherwise have any path of the API called with our login.
+// leavesProxy reports whether a redirect from behind the proxy of an API server leads anywhere else than to the same Service. Whoever runs
+// the pods behind that Service chooses the redirect. Without this check, they could make Tidemark call any path of the Kubernetes API with
+// its own credentials.
 func leavesProxy(from, to *url.URL) bool {
 	prefix := proxyPath.FindString(from.Path + "/")
 	if prefix == "" {

@@ -11,7 +11,9 @@ func IsLoopback(host string) bool {
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
-// ClientAddress returns the address at which clients reach a listener, with a name from its certificate if it has one.
+// ClientAddress returns the address at which clients reach a server that listens on listen. A wildcard host such as 0.0.0.0 becomes
+// localhost. If the server has a TLS certificate that is not valid for the host, clients would refuse the connection, so the first name or
+// IP address in the certificate is used instead.
 func ClientAddress(listen, certFile, keyFile string) string {
 	host, port, _ := net.SplitHostPort(listen)
 	if host == "" || net.ParseIP(host).IsUnspecified() {

@@ -19,7 +19,9 @@ const maxToken = 16 << 10
 var ErrNoToken = errors.New("contains no token")
 
 var (
-	comment    = regexp.MustCompile(`(?m)(^|[ \t])#.*`)
+	comment = regexp.MustCompile(`(?m)(^|[ \t])#.*`)
+	// serverLine matches a line of the server's list of accepted tokens: two words and then a token's hash. People may mistake that file
+	// for the one with the token itself.
 	serverLine = regexp.MustCompile(`(?m)^\s*\S+[ \t]+\S+[ \t]+[[:xdigit:]]{64}\b`)
 )
 

@@ -17,7 +17,7 @@ import (
 
 const (
 	maxBytes         = 1 << 20 // as for a ConfigMap
-	maxExpandedBytes = 2 << 20
+	maxExpandedBytes = 2 << 20 // after each alias has been replaced by what it refers to
 	maxDepth         = 32
 )
 
@@ -36,6 +36,7 @@ func (r *Reader) Document(data []byte) (top Node, ok bool) {
 	}
 	top = empty
 	loader, err := yaml.NewLoader(bytes.NewReader(data), yaml.WithPlugin(loaderlimits.New(loaderlimits.DepthValue(maxDepth))))
+	// Load documents until an error, which is io.EOF at the end of the file. Empty documents, as after a trailing "---", are skipped.
 	for err == nil {
 		var document yaml.Node
 		if err = loader.Load(&document); err != nil || (Node{Node: document.Content[0]}).IsNull() {
@@ -63,16 +64,17 @@ func (r *Reader) Document(data []byte) (top Node, ok bool) {
 	return top, true
 }
 
-// expand replaces aliases and merge keys, and stops at the first problem. It visits a node once for each alias, as the code that reads
-// the document will, so its limits bound that work too.
+// expand replaces aliases and merge keys, and stops at the first problem. A few nested aliases can make a small file enormous. So expand
+// counts a node again for each alias that refers to it, just as the code that reads the document will visit it again.
 func (r *Reader) expand(n *yaml.Node, depth int) bool {
-	r.expandedBytes += max(len(n.Value)+1, 4) // so that the number of values is bounded, too
+	r.expandedBytes += max(len(n.Value)+1, 4) // Even an empty node counts, which bounds the number of nodes.
 	problem := ""
 	switch {
 	case depth > maxDepth:
 		problem = fmt.Sprintf("values are nested deeper than the limit of %d, or an anchor contains its own alias", maxDepth)
 	case r.expandedBytes > maxExpandedBytes:
 		problem = fmt.Sprintf("aliases expand the file beyond the limit of %d MiB: use fewer of them", maxExpandedBytes>>20)
+	// The standard tags, such as !!str, are allowed.
 	case n.Style&yaml.TaggedStyle != 0 && !strings.HasPrefix(n.ShortTag(), "!!"):
 		problem = "YAML tags are not supported: put text that begins with ! into quotes"
 	case n.Style == 0: // without quotes
@@ -141,8 +143,8 @@ func without(content []*yaml.Node, drop func(key *yaml.Node) bool) []*yaml.Node 
 	return kept
 }
 
-// lookalikes come with text that is pasted from a chat or a web page. They look like syntax, but YAML makes them part of the value, so
-// that a pattern would silently match nothing.
+// lookalikes are characters that come with text that is pasted from a chat or a web page, such as curly quotes. They look like YAML syntax,
+// but become part of the value. A name pattern in curly quotes, for example, would silently match nothing.
 var lookalikes = []struct {
 	pattern *regexp.Regexp
 	problem string
@@ -153,8 +155,9 @@ var lookalikes = []struct {
 	{regexp.MustCompile(`^[–—•] |\w[‐‑–]+[\w*]`), "found a typographic dash or a bullet: replace it with -"},
 }
 
+// findLookalike returns the problem with the first of the lookalikes that a text has, or "".
 func findLookalike(text string) string {
-	if !strings.ContainsFunc(text, func(r rune) bool { return r > '~' }) {
+	if !strings.ContainsFunc(text, func(r rune) bool { return r > '~' }) { // All of them are outside ASCII.
 		return ""
 	}
 	for _, lookalike := range lookalikes {

@@ -39,14 +39,16 @@ type Place struct {
 
 // Reader reads one file into values and collects its problems.
 type Reader struct {
-	MaxItems int              // of a list; 10,000 by default
-	SkipNull bool             // a field without a value counts as absent, not as a problem
-	Places   map[string]Place // of what has been read, by path; for a map only those of its values
+	MaxItems int  // the most entries that a list or a map may have; 10,000 by default
+	SkipNull bool // a field without a value counts as absent, not as a problem
+	// Places has the position of each value and list that has been read, by its path, so that later checks can point there. A map has
+	// no entry of its own unless it is wrong.
+	Places map[string]Place
 
 	file          string
-	problems      []problem
-	failures      int
-	expandedBytes int
+	problems      []problem // the first maxProblems
+	failures      int       // the number of all problems
+	expandedBytes int       // the size of the document with its aliases expanded, which Document limits
 }
 
 type problem struct {
@@ -66,7 +68,8 @@ func (r *Reader) Failf(n Node, format string, args ...any) {
 	r.FailAt(n.Place(), n.Path, fmt.Sprintf(format, args...))
 }
 
-// FailAt records a problem without marking the value as unreadable, as for one that contradicts another.
+// FailAt records a problem without setting Place.Wrong. It is for a value that could be read but is not acceptable, such as a minimum above
+// the maximum.
 func (r *Reader) FailAt(where Place, path, text string) {
 	if path != "" {
 		text = path + ": " + text
@@ -155,7 +158,8 @@ func (r *Reader) Items(n Node) []Node {
 	return items
 }
 
-// admit reports whether the entries of a list or map are to be read: not if there are too many of them, or of problems.
+// admit reports whether the entries of a list or map should be read. They are skipped if there are more than MaxItems, which it records as
+// a problem, or if the file already has more than maxProblems.
 func (r *Reader) admit(n Node, entries int) bool {
 	if entries > r.MaxItems {
 		r.Failf(n, "has %d entries: write at most %d", entries, r.MaxItems)
@@ -176,15 +180,16 @@ func (r *Reader) Pairs(n Node, example string) []Pair {
 		return nil
 	}
 	var pairs []Pair
-	lines := map[string]int{}
+	lines := map[string]int{} // the line in which each key first appears
 	for pair := range slices.Chunk(n.Content, 2) {
+		// The path appears in messages, so the key is shortened and its control characters are escaped.
 		escaped := strings.Trim(strconv.Quote(fmt.Sprintf("%.80s", pair[0].Value)), `"`)
 		path := strings.TrimPrefix(n.Path+"."+strings.TrimSpace(escaped), ".")
 		key, value := Node{pair[0], path}, Node{pair[1], path}
 		switch {
-		case key.Kind != yaml.ScalarNode:
+		case key.Kind != yaml.ScalarNode: // YAML reads an unrendered {{ .Value }} as a map whose key is a map.
 			r.Failf(Node{key.Node, n.Path}, "has %s as a key: put text that begins with {{ into quotes, or render the template", kindOf(key.Node))
-		case value.IsNull() && strings.ContainsAny(key.Value, ":="):
+		case value.IsNull() && strings.ContainsAny(key.Value, ":="): // YAML reads {cpu:2} and {cpu=2} as a key without a value.
 			r.Failf(key, `has no value: write "name: value", with a space after the colon`)
 		case lines[key.Value] > 0:
 			r.Failf(key, "is given twice, first in line %d: keep one of the two", lines[key.Value])

@@ -57,6 +57,8 @@ func (p *Percent) UnmarshalText(text []byte) error {
 
 // ParseDuration reads a duration of 0 or more in a file or a flag. It takes those of Prometheus ("2w"), of Go ("1.5h") and both ("1d1.5h").
 func ParseDuration(text string) (time.Duration, error) {
+	// Only Prometheus' parser knows years, weeks and days, and only Go's knows fractions. So each gets its part of the text. A negative sum
+	// below is an overflow.
 	split := strings.LastIndexAny(text, "ywd") + 1
 	days, daysErr := model.ParseDuration(cmp.Or(text[:split], "0"))
 	rest, restErr := time.ParseDuration(cmp.Or(text[split:], "0"))
@@ -79,7 +81,7 @@ func ParsePositiveDuration(text string) (time.Duration, error) {
 // ParseZone reads the name of a time zone.
 func ParseZone(text string) (*time.Location, error) {
 	location, err := time.LoadLocation(text)
-	if err != nil || text == "" || text == "Local" { // which differs from machine to machine
+	if err != nil || text == "" || text == "Local" { // "Local" differs from machine to machine.
 		return nil, fmt.Errorf("%.40q is not a time zone: write UTC or one such as Europe/Berlin", text)
 	}
 	return location, nil
@@ -95,10 +97,11 @@ func Suggest(word string, known []string) string {
 
 // Nearest returns the known word of which a word is probably a misspelling, or "".
 func Nearest(word string, known []string) string {
+	// A misspelling may differ in a third of its letters, and at least in one. least is the distance that a candidate must stay below.
 	nearest, least := "", max(len(word)/3, 1)+1
 	word = strings.ToLower(word)
 	for _, candidate := range known {
-		if len(word)-len(candidate) >= least {
+		if len(word)-len(candidate) >= least { // The distance is at least the difference in length.
 			continue
 		}
 		if distance := editDistance(word, candidate); distance < least {
@@ -119,6 +122,7 @@ func OneOf(words []string) string {
 
 // editDistance returns how many letters must be inserted, deleted or replaced to turn one word into the other (Levenshtein).
 func editDistance(a, b string) int {
+	// After i rounds, row[j] is the distance between a[:i] and b[:j]. diagonal keeps row[j] of the round before.
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

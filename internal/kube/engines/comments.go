@@ -2,10 +2,11 @@ package engines
 
 import "strings"
 
-// withoutComments returns a text without the comments of shells, INI files and XML. It reads the text once. A regular expression would
-// look for the end of an XML comment again after each line that opens one.
+// withoutComments returns a text without the comments of shells, INI files and XML. It takes linear time. A regular expression would take
+// quadratic time for a text with many "<!--" that are never closed.
 func withoutComments(text string) string {
 	var plain strings.Builder
+	// A "<!--" after lastXMLEnd is never closed, and so is no comment. The text before the index kept has been copied or dropped.
 	lastXMLEnd, kept := strings.LastIndex(text, "-->"), 0
 	for at := 0; at < len(text); {
 		rest := text[at:]
@@ -32,7 +33,8 @@ func withoutComments(text string) string {
 	return plain.String()
 }
 
-// startsLineComment reports whether the rest of a line is a comment from a position on.
+// startsLineComment reports whether the rest of a line is a comment from a position on. That is so for a "#" after a blank or at the start
+// of a line, and for a ";" with only blanks before it in its line.
 func startsLineComment(text string, at int) bool {
 	rest := text[at:]
 	if strings.HasPrefix(rest, " #") || strings.HasPrefix(rest, "\t#") {

@@ -7,20 +7,26 @@ import (
 	"time"
 )
 
-// The memory setting of an engine, such as the buffer pool of a database, is often in a ConfigMap. This file reads each ConfigMap once, and
-// then combines what it says with the spec of each container that uses it.
+// An engine is a database or a runtime with a memory setting of its own, such as a buffer pool. That setting is often in a ConfigMap. This
+// file reads each ConfigMap once, and then combines what it says with the spec of each container that uses it. A Set is the list of known
+// engines.
+//
+// What a text says about engines is called its signs. They are the engines that it identifies, its mentions (the places that name an option
+// of an engine, each with its value), and its hints (values that look like a memory setting of any program). At most maxSigns are kept,
+// which bounds memory and time.
 
-// reference is a use of a ConfigMap.
+// reference is a use of a ConfigMap by a container.
 type reference struct {
 	configMap   string
 	keys        []string // nil for all
-	asVariables bool
-	variable    string // the name of the only variable, if it is not the key
-	prefix      string // of the names of all variables
+	asVariables bool     // the keys become environment variables, and not mounted files
+	variable    string   // for a configMapKeyRef, the name of the variable
+	prefix      string   // for envFrom, what comes before each key in the name of its variable
 	optional    bool
 }
 
-// ConfigMap is what the entries of a ConfigMap say about engines. It keeps no text but amounts.
+// ConfigMap is what the entries of a ConfigMap say about engines. Of the text it keeps only amounts such as "2G", because the rest may be
+// secret.
 type ConfigMap struct {
 	Changed time.Time // when its data last changed
 
@@ -35,7 +41,7 @@ type entry struct {
 	signs
 
 	amount   string // its whole value, if that looks like one
-	isBinary bool
+	isBinary bool   // it is binary data with the name of a configuration file, which may hide a setting
 }
 
 // ReadConfigMap reads the entries of a ConfigMap, each of which may become a file or a variable.
@@ -72,17 +78,19 @@ func (s Set) ReadConfigMap(data map[string]string, binary map[string][]byte) *Co
 type evidence struct {
 	Container
 
-	variables, files  []mention // from ConfigMaps
-	amounts           map[string]string
-	changed           time.Time
-	fileCount         int
-	added             int // the number of entries and signs that ConfigMaps have brought
-	hasData           bool
-	isIncomplete      bool // a ConfigMap or a Secret that is out of reach may have the setting
-	hasUnreadableFile bool // its ConfigMaps say too much to be kept
+	variables, files  []mention         // the mentions in variables from ConfigMaps, and those in files and init scripts
+	amounts           map[string]string // the variables from ConfigMaps whose value is an amount, for expanding $(NAME)
+	changed           time.Time         // the last change of a ConfigMap that may have the setting
+	fileCount         int               // how many files the container gets from ConfigMaps
+	added             int               // the number of entries and signs that ConfigMaps have brought
+	hasData           bool              // the pod is stateful
+	isIncomplete      bool              // a ConfigMap or a Secret that is out of reach may have the setting
+	hasUnreadableFile bool              // its ConfigMaps say too much to be kept
 }
 
-// gather adds to a container what its ConfigMaps and its custom resource say. See Match.
+// gather combines what a container's spec says with what its ConfigMaps say. find returns a ConfigMap by its name. If it returns nil,
+// isAbsent says whether the ConfigMap does not exist, rather than that it cannot be read. operator has the configuration in the workload's
+// custom resource, which counts like mounted files, or is nil.
 func (s Set) gather(c *Container, find func(name string) (m *ConfigMap, isAbsent bool), operator *ConfigMap) *evidence {
 	all := &evidence{Container: *c, amounts: map[string]string{}, isIncomplete: c.hasSecret, files: slices.Clone(c.scripts)}
 	all.engines, all.hints = slices.Clone(c.engines), slices.Clone(c.hints)
@@ -97,6 +105,7 @@ func (s Set) gather(c *Container, find func(name string) (m *ConfigMap, isAbsent
 		}
 		all.isIncomplete = true
 		if ref.asVariables {
+			// The unreadable variable may be one that overrides an engine's command line, which makes that engine's setting unknown.
 			all.variables = append(all.variables, s.hiddenIn(ref.variable)...)
 		}
 	}

@@ -10,20 +10,22 @@ import (
 )
 
 // This file searches the spec of a pod for signs of an engine, which is a database or a runtime with a memory setting of its own. It looks
-// at the image, the command, the variables and the mounts of each container. Set.Match later decides which engine the container runs.
+// at the image, the command, the variables and the mounts of each container. A Set is the list of known engines, and Set.Match later
+// decides which engine the container runs.
 
-// Container is what the spec of a container says about engines, and which ConfigMaps say more. It keeps no text but amounts.
+// Container is what the spec of a container says about engines, and which ConfigMaps say more. Of the text it keeps only amounts such as
+// "2G", because the rest may be secret.
 type Container struct {
 	signs
 
-	programs     []*Engine // that its command names
-	exitOptions  []*Engine // whose exit option it has
-	arguments    []mention
-	scripts      []mention // in the commands of init containers, which may write its configuration
-	references   []reference
-	knowsLimit   bool // a variable has the memory limit
-	hasSecret    bool // a Secret may have its configuration
-	isUnreadable bool // its spec says too much to be read or kept, so any setting is unknown
+	programs     []*Engine   // the engines whose program its command names
+	exitOptions  []*Engine   // the engines that it tells to exit when out of memory, as by -XX:+ExitOnOutOfMemoryError
+	arguments    []mention   // the options of engines on its command line
+	scripts      []mention   // in the commands of init containers, which may write its configuration
+	references   []reference // the ConfigMaps that it uses
+	knowsLimit   bool        // a variable has the memory limit
+	hasSecret    bool        // a Secret may have its configuration
+	isUnreadable bool        // its spec says too much to be read or kept, so any setting is unknown
 }
 
 // maxSigns bounds what is kept of a container or a ConfigMap, and so the time that Match takes. No configuration has nearly as many.
@@ -31,9 +33,9 @@ const maxSigns = 2000
 
 // signs are what an image, a variable or a file says about engines. A mention is a place in a text that names an option of an engine.
 type signs struct {
-	engines  []*Engine // that it identifies
+	engines  []*Engine // the engines that the text identifies
 	mentions []mention
-	hints    []string // the values of what looks like a memory setting, although perhaps of no described engine
+	hints    []string // values that look like a memory setting, perhaps of an engine that Tidemark does not know
 }
 
 func (s *signs) add(other signs) {
@@ -72,16 +74,16 @@ func (s Set) ByImage(image string) Set {
 
 // podReader reads the containers of one pod.
 //
-// The source learns of OOM kills from the same watch that brings it pods to read, so a pod that takes long to read delays the kills of all
+// The caller learns of OOM kills from the same watch that brings it pods to read, so a pod that takes long to read delays the kills of all
 // others. The work for one pod is therefore limited by a budget. Each text that is read counts against it. So does each further use of a
 // part of the spec: a variable in other variables, a volume in many mounts, an init container for many containers.
 type podReader struct {
 	set        Set
 	volumes    map[string][]corev1.VolumeProjection // those that have ConfigMaps, Secrets or tokens, by name
-	inits      []*corev1.Container                  // that run once
-	initsRead  map[*corev1.Container]*Container
-	initMounts int
-	budget     int // roughly in bytes
+	inits      []*corev1.Container                  // the init containers that run once and mount a volume
+	initsRead  map[*corev1.Container]*Container     // the results of readInit
+	initMounts int                                  // the number of mounts of all inits, which is the cost of searching them
+	budget     int                                  // roughly in bytes
 }
 
 const (
@@ -91,7 +93,8 @@ const (
 	itemCost = 16
 )
 
-// Read returns what a pod's spec says about each of some of its containers, which is nil where that is nothing.
+// Read returns what a pod's spec says about engines, for each of the given containers. An element is nil if its container has no sign of an
+// engine and uses no ConfigMap.
 func (s Set) Read(pod *corev1.PodSpec, containers []*corev1.Container) []*Container {
 	r := &podReader{set: s, volumes: projectionsOf(pod), initsRead: map[*corev1.Container]*Container{}, budget: podBudget}
 	for i := range pod.InitContainers {
@@ -120,7 +123,7 @@ func (r *podReader) spend(c *Container, cost int) bool {
 func (r *podReader) read(container *corev1.Container) *Container {
 	c := &Container{}
 	command := r.readCommand(c, container)
-	c.arguments = lastOfEach(r.set.scan(command))
+	c.arguments = lastOfEach(r.set.scan(command)) // If an option is repeated, the last one counts.
 	c.hints = append(c.hints, hintsIn(command)...)
 	named, run := r.set.findPrograms(command)
 	byImage := r.set.ByImage(container.Image)
@@ -128,7 +131,9 @@ func (r *podReader) read(container *corev1.Container) *Container {
 		if named[e] {
 			c.programs = append(c.programs, e)
 		}
-		if run[e] { // The command runs this engine, so another one that the image is named after does not count.
+		// The command runs this engine, so another one that the image is named after does not count. The exception is an engine that
+		// runs on this one, as Kafka does on the JVM.
+		if run[e] {
 			byImage = slices.DeleteFunc(byImage, func(other *Engine) bool { return other != e && other.runtime != e })
 		}
 		if e.hasExitOption(command, container.Env) {
@@ -140,6 +145,7 @@ func (r *podReader) read(container *corev1.Container) *Container {
 	r.addInits(c, container)
 
 	c.engines, c.mentions, c.hints, c.scripts = distinct(c.engines), distinct(c.mentions), distinct(c.hints), distinct(c.scripts)
+	// If there is too much to keep, keep only what identifies the engine.
 	if c.isUnreadable || c.count()+len(c.scripts)+len(c.references) > maxSigns {
 		return &Container{signs: signs{engines: c.engines}, programs: c.programs, exitOptions: c.exitOptions, arguments: c.arguments, isUnreadable: true}
 	}
@@ -158,11 +164,12 @@ func (r *podReader) readCommand(c *Container, container *corev1.Container) strin
 	return withoutComments(r.expand(c, command, values))
 }
 
-// addInits adds the init containers that share a volume with a container. Many charts have one copy the configuration into a volume.
+// addInits adds the init containers that share a volume with a container. In many charts, an init container writes the configuration into a
+// volume such as an emptyDir, from which the main container reads it.
 func (r *podReader) addInits(c *Container, container *corev1.Container) {
 	writable := map[string]bool{}
 	for _, mount := range container.VolumeMounts {
-		if r.volumes[mount.Name] == nil {
+		if r.volumes[mount.Name] == nil { // It is no ConfigMap or Secret, which would be read-only.
 			writable[mount.Name] = true
 		}
 	}
@@ -193,7 +200,8 @@ func (c *Container) cost() int {
 	return itemCost * items
 }
 
-// readInit returns what an init container may write into a volume. Its variables count like files.
+// readInit returns what an init container may write into a volume. It may copy any of its variables into a configuration file, so they
+// count like files, and not like variables of the main container.
 func (r *podReader) readInit(init *corev1.Container) *Container {
 	if c := r.initsRead[init]; c != nil {
 		return c
@@ -210,6 +218,8 @@ func (r *podReader) readInit(init *corev1.Container) *Container {
 	return c
 }
 
+// hasExitOption reports whether a command or a variable has the option that makes the engine exit when it is out of memory. For an engine
+// that runs on a runtime, such as the JVM, the option is looked for under that runtime instead.
 func (e *Engine) hasExitOption(command string, variables []corev1.EnvVar) bool {
 	if e.exitOption == "" || e.runtime != nil {
 		return false
@@ -226,7 +236,7 @@ func isSeparator(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRun
 // program is found. run has those that are certainly run: their program is the first word, or follows exec or -c.
 func (s Set) findPrograms(command string) (named, run map[*Engine]bool) {
 	named, run = map[*Engine]bool{}, map[*Engine]bool{}
-	previous := "exec"
+	previous := "exec" // so that the first word counts as run
 	for word := range strings.FieldsFuncSeq(command, isSeparator) {
 		before := previous
 		previous = word
@@ -245,8 +255,8 @@ func (s Set) findPrograms(command string) (named, run map[*Engine]bool) {
 	return named, run
 }
 
-// ConfigMaps returns the keys that the container refers to, by the name of their ConfigMap. They are nil for all keys. The container may
-// be nil.
+// ConfigMaps returns the keys that the container refers to, by the name of their ConfigMap. A nil list means all keys. The container may be
+// nil.
 func (c *Container) ConfigMaps() map[string][]string {
 	if c == nil || len(c.references) == 0 {
 		return nil

@@ -22,43 +22,43 @@ import (
 //go:embed descriptions/*.yaml
 var descriptions embed.FS
 
-// Engine is a description.
+// Engine describes one database or runtime, as read from its YAML file.
 type Engine struct {
 	Name string
 	// SettingQueries and RefusalQueries are PromQL, for the setting in bytes and for counters of requests that were refused.
 	SettingQueries, RefusalQueries []string
 	// FilledQueries are PromQL for how much of the setting the engine has filled, in bytes.
 	FilledQueries []string
-	// Shared says that the setting is for shared memory, so that all private memory is beside it.
+	// Shared says that the setting is for shared memory, so the engine needs all its private memory in addition.
 	Shared bool
-	// InProcess says that the series come from the engine's own container, and not from an exporter beside it.
+	// InProcess says that the metrics for those queries come from the engine's own container, and not from an exporter beside it.
 	InProcess bool
 	// ExitCode is that of an engine that has run out of memory, or 0.
 	ExitCode int32
 
-	setting                     string
-	programs, images, variables []string
-	overridingVariables         []string
-	options                     []*option
-	isRuntime                   bool
-	runsOn                      string
-	runtime                     *Engine // the one that runsOn names
-	unit, overheadBytes         int64
-	defaultMax                  int64
-	decimalUnits                []string
-	defaultShare, overheadShare float64
+	setting                     string    // what messages call the setting
+	programs, images, variables []string  // the commands, images and environment variables that identify it
+	overridingVariables         []string  // variables that win over the command line, such as _JAVA_OPTIONS
+	options                     []*option // the flags, variables and keys in files that give the setting
+	isRuntime                   bool      // the setting is a heap for other programs, as with the JVM
+	runsOn                      string    // the name of the runtime that it runs on, or ""
+	runtime                     *Engine   // the one that runsOn names
+	unit, overheadBytes         int64     // the bytes that a bare number counts; the fixed memory needed beside the setting
+	defaultMax                  int64     // the most bytes that defaultShare comes to, or 0
+	decimalUnits                []string  // the suffixes that are powers of 1000
+	defaultShare, overheadShare float64   // the default, as a share of the limit; the overhead, as a share of the setting
 	reloads                     reloads
-	exitOption                  string
-	exitMessages                []string
+	exitOption                  string   // the option without which ExitCode does not apply, or ""
+	exitMessages                []string // texts in a termination message that show a lack of memory
 }
 
 // reloads says when a running engine takes another value of its setting.
 type reloads string
 
 const (
-	never     reloads = "never"
-	onCommand reloads = "on-command"
-	withLimit reloads = "with-limit"
+	never     reloads = "never"      // only at its start
+	onCommand reloads = "on-command" // when it is told to
+	withLimit reloads = "with-limit" // by itself, whenever its memory limit changes
 )
 
 // Set is a list of descriptions. Of several that match a container equally well, the first counts.
@@ -73,7 +73,7 @@ var BuiltIn = sync.OnceValue(func() Set {
 	return set
 })
 
-// Load returns the descriptions in some files, and then the built-in ones whose names they do not take.
+// Load returns the descriptions in some files, followed by the built-in ones. A file replaces the built-in description of the same name.
 func Load(files []string) (Set, error) {
 	var set Set
 	for _, file := range files {
@@ -130,7 +130,9 @@ func (s Set) find(name string) *Engine {
 	return nil
 }
 
-// nameOf returns what messages call the setting if it is given by an option, which may be nil.
+// nameOf returns what messages call the setting if it is given by an option, which may be nil. The first option of a description is the
+// usual way to give the setting, so messages use the setting's name for it. They use the option's own name for any other option, for a
+// share of the limit, and for an option of an engine that runs on a runtime.
 func (e *Engine) nameOf(o *option) string {
 	if o == nil || o == o.engine.options[0] && !o.isShare && o.engine.runsOn == "" {
 		return e.setting
@@ -153,6 +155,8 @@ func (e *Engine) Reported(bytes, limit int64) recommender.Setting {
 	return s
 }
 
+// newSetting returns a setting of some bytes under a memory limit. Its FloorBytes is the least memory that the container needs: the setting
+// plus the engine's overhead. An implausible amount leaves all amounts at 0.
 func (e *Engine) newSetting(name string, bytes, limit int64) recommender.Setting {
 	s := recommender.Setting{Engine: e.Name, Name: name, LimitBytes: limit, ReadAtStart: e.reloads == never}
 	if isPlausible(bytes) { // engines say "no maximum" with 0, or with the largest number
@@ -172,18 +176,20 @@ func Parse(file string, data []byte) (*Engine, error) {
 		return nil, r.Err()
 	}
 	e := &Engine{unit: 1, reloads: onCommand}
+	// A description has four lists of options: those whose value is the amount, those that other programs have too and so identify no
+	// engine (short), those whose value is a share of the limit, and those that cap such a share.
 	var options, short, shares, maximums words
 	if !top.IsNull() {
 		r.Read(top, e.fields(&options, &short, &shares, &maximums))
 	}
 	for _, name := range slices.Concat(options, short, shares, maximums) {
 		o := &option{engine: e, name: name, key: keyOf(name), isShare: slices.Contains(shares, name), isMaximum: slices.Contains(maximums, name)}
-		o.table = o.key[:max(0, strings.LastIndex(o.key, "."))]
+		o.table = o.key[:max(0, strings.LastIndex(o.key, "."))] // For a.b.c, that is the TOML table a.b.
 		o.identifies = !o.isMaximum && !slices.Contains(short, name)
 		e.options = append(e.options, o)
 	}
 	switch {
-	case r.Failures() > 0:
+	case r.Failures() > 0: // The checks below would only repeat a problem with a field.
 	case e.Name == "" || e.setting == "" && e.runsOn == "":
 		r.Failf(top, "name or setting is missing: write both, such as `name: Redis` and `setting: maxmemory`")
 	case len(e.programs)+len(e.images)+len(e.variables)+len(options)+len(shares)+len(e.SettingQueries)+len(e.RefusalQueries) == 0:

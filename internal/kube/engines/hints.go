@@ -11,7 +11,8 @@ import (
 //
 // The names are found without a regular expression, which takes up to a second for a large pod, and all other pods would wait for that.
 
-// hintNames are the beginnings of those names. One of the second words has to follow the first, directly or after one character.
+// hintNames describe how the names of memory settings begin: with a first word and then one of its second words, directly or after one
+// character. So "max" and "mem" match both maxmemory and max-memory.
 var hintNames = []struct {
 	first   string
 	seconds []string
@@ -26,14 +27,17 @@ var hintNames = []struct {
 
 var (
 	wordsAfterMemory = []string{"limit", "size", "max", "quota", "budget", "ratio", "percent", "mb"}
-	hintValue        = regexp.MustCompile(`^["']?(\$|0?\.?[1-9][\d.]{0,20}(?:%|[kmgt]i?b?)?)`)
+	// hintValue matches a number other than 0 with an optional unit, or the "$" that begins a reference to a variable.
+	hintValue = regexp.MustCompile(`^["']?(\$|0?\.?[1-9][\d.]{0,20}(?:%|[kmgt]i?b?)?)`)
 )
 
-// hintsIn returns the values of the first hints in a text.
+// hintsIn returns the values of the first hints in a text, such as "2g" for "cache_size = 2G". It first normalizes the text to lower case,
+// with "-" for "_". At each position it then looks for an option such as --memory, or for one of hintNames. rest is the text from the value
+// on, or "" if neither is there.
 func hintsIn(text string) (values []string) {
 	const most, longestText = 10, 64 << 10
 	text = strings.ReplaceAll(normalize(text[:min(len(text), longestText)]), "\n", " ")
-	wordEnd := 0 // A word may have many of the names, and its end is looked for only once.
+	wordEnd := 0 // where the last word with such a name ends; skipping to there keeps the search linear
 	for at := 0; at < len(text) && len(values) < most; at++ {
 		rest := afterHintOption(text, at)
 		if length := hintNameLength(text[at:]); length > 0 && at+length > wordEnd {
@@ -97,7 +101,8 @@ func afterSign(text string) string {
 	return rest
 }
 
-// FindHint returns the words of a text that look like a memory setting with its value, or "". It leaves out the others, which may be secret.
+// FindHint returns the words of a text that look like a memory setting with its value, or "". It returns as few words as possible, because
+// the rest of the text may be secret.
 func FindHint(text string) string {
 	const mostWords = 3 // as in "cache_size = 2G"
 	if len(hintsIn(text)) == 0 {

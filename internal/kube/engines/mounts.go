@@ -37,8 +37,11 @@ func projectionsOf(pod *corev1.PodSpec) map[string][]corev1.VolumeProjection {
 	return volumes
 }
 
-// addMounts adds the ConfigMaps and Secrets that a container mounts. The volume with the token of the service account, which nearly every
-// pod has, configures nothing.
+// addMounts records in c which ConfigMaps a container mounts, and whether it mounts a Secret that looks like configuration by its name, its
+// keys or its mount path. The volume with the token of the service account, which nearly every pod has, configures nothing.
+//
+// The work for one pod is limited, so that a huge spec cannot delay other pods. r.spend takes a cost from that budget. When the budget is
+// used up, it marks c as unreadable and returns false.
 func (r *podReader) addMounts(c *Container, container *corev1.Container) {
 	for _, mount := range container.VolumeMounts {
 		sources := r.volumes[mount.Name]
@@ -68,9 +71,10 @@ func (r *podReader) addMounts(c *Container, container *corev1.Container) {
 	}
 }
 
-// mountedKeys returns the keys that a mount shows, which is nil for all, and whether it shows any.
+// mountedKeys returns the keys of a ConfigMap or a Secret that become files in a mount, given the volume's items and the mount's subPath.
+// With ok, nil means all keys. ok is false if no key is mounted, or the budget is used up.
 func (r *podReader) mountedKeys(c *Container, items []corev1.KeyToPath, subPath string) (keys []string, ok bool) {
-	if len(items) == 0 && subPath != "" {
+	if len(items) == 0 && subPath != "" { // Without items, each file is named after its key.
 		return []string{subPath}, r.spend(c, len(subPath))
 	}
 	if !r.spend(c, len(items)) {

@@ -12,9 +12,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file decides which engine a container runs, and what its memory setting is, such as 4 GiB for innodb_buffer_pool_size. The input is
-// the evidence: all that was found in the container's spec and ConfigMaps. A mention is a place in those that names an option of an engine.
-// Where the mentions leave a doubt, the setting is reported as unknown.
+// An engine is a database or a runtime with a memory setting of its own, and a Set lists the known ones. This file decides which engine a
+// container runs, and what its memory setting is, such as 4 GiB for innodb_buffer_pool_size. The input is the evidence: all that was found
+// in the container's spec and ConfigMaps. A mention is a place in those that names an option of an engine. A hint is a value that looks
+// like a memory setting, but may belong to any program. A value is either an amount of bytes or a share of the memory limit. Where the
+// mentions leave a doubt, the setting is reported as unknown.
 
 // Spec is the engine that a container runs, and its setting as far as that can be read with certainty.
 type Spec struct {
@@ -27,10 +29,10 @@ type Spec struct {
 
 	engine   *Engine
 	values   []settingValue // any of them may be in force; none if the setting is unknown
-	hints    []string       // of caches that a program on a runtime may have beside the heap
-	mayRaise bool           // a value above the limit is certainly in force, so it may raise the limit
+	hints    []string       // for a runtime such as the JVM: sizes of caches that the program may have beside the heap
+	mayRaise bool           // a value above the limit can be trusted, and so may lead to a higher limit
 	derived  bool           // the value is computed from the limit, in a way that is unknown
-	isOwn    bool           // the engine is the container's own, and not one that its command only names
+	isOwn    bool           // the image, a variable or an option identifies the engine; a word in the command is not enough
 }
 
 // undescribed stands for an engine of which a container only has a hint.
@@ -39,8 +41,9 @@ var (
 	undescribedOption = &option{engine: undescribed}
 )
 
-// Match returns the engine that a container runs, or nil if it shows no sign of one. The container may be nil. find returns a
-// ConfigMap, or nil and whether that is because it does not exist. operator is what its custom resource says, or nil.
+// Match returns the engine that a container runs, or nil if it shows no sign of one. The container may be nil. hasData says that its pod is
+// stateful. find returns a ConfigMap, or nil and whether that is because it does not exist. operator has the configuration in the
+// workload's custom resource, or is nil.
 func (s Set) Match(c *Container, hasData bool, find func(name string) (m *ConfigMap, isAbsent bool), operator *ConfigMap) *Spec {
 	if c == nil {
 		return nil
@@ -60,18 +63,21 @@ func (s Set) Match(c *Container, hasData bool, find func(name string) (m *Config
 	if len(specs) == 0 {
 		return nil
 	}
+	// Drop a runtime if an engine that runs on it matches too: a Kafka container runs Kafka, and not just the JVM.
 	others := slices.Clone(specs)
 	specs = slices.DeleteFunc(specs, func(runtime *Spec) bool {
 		return slices.ContainsFunc(others, func(other *Spec) bool { return other.isOwn && other.engine.runtime == runtime.engine })
 	})
 	return slices.MaxFunc(specs, func(a, b *Spec) int {
-		const anyLimit = 1 << 32
+		const anyLimit = 1 << 32 // Of equal ranks, the larger setting wins. Shares need some limit to be compared.
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.Setting(anyLimit).Bytes, b.Setting(anyLimit).Bytes))
 	})
 }
 
 // rank orders the engines that match one container, of which the highest counts. The container's own engine with an unknown setting comes
-// first. The container may have options for a helper, such as GOMEMLIMIT beside a database, and those say nothing about the database.
+// first. The container may have options for a helper, such as GOMEMLIMIT beside a database, and those say nothing about the database. Next
+// comes an engine whose setting is given by an option, then one with its default, and last one that is only named and whose setting is
+// unknown.
 func (s *Spec) rank() int {
 	switch {
 	case len(s.values) == 0 && s.isOwn:
@@ -85,22 +91,27 @@ func (s *Spec) rank() int {
 	}
 }
 
-// specOf returns what the evidence says about one engine, or nil if there is no sign of it.
+// specOf returns what the evidence says about one engine, or nil if there is no sign of it. It first checks for such a sign, and then reads
+// the values that may be in force. It discards them if any is in doubt, and falls back to the engine's default if nothing sets a value.
 func (all *evidence) specOf(e *Engine) *Spec {
+	// A mention identifies the engine if no other program has the option, and it is not just the end of a longer name.
 	identifies := func(m mention) bool { return m.engine == e && m.identifies && !m.hasPrefix && m.value != "" }
 	spec := &Spec{engine: e}
 	spec.isOwn = slices.Contains(all.engines, e) || slices.ContainsFunc(slices.Concat(all.arguments, all.mentions, all.variables), identifies)
 	isNamed := slices.Contains(all.engines, e) || slices.Contains(all.programs, e) || slices.Contains(all.exitOptions, e)
 	if !isNamed && !spec.isOwn {
-		if slices.ContainsFunc(all.files, identifies) { // The file may as well be a template for other pods.
+		// Only a mounted file points to the engine. That may as well be a template for other pods, so the setting stays unknown.
+		if slices.ContainsFunc(all.files, identifies) {
 			return spec
 		}
 		return nil
 	}
 	isCertain := spec.read(all.mentionsFor(spec), all) && all.covers(spec)
 	spec.IsFinal = spec.IsFinal && isCertain && !spec.FromConfigMap
+	// Every value is 0 or "off", which means no maximum. That is only believed if the engine is named and all configuration was read.
 	hasNoMaximum := len(spec.values) > 0 && !slices.ContainsFunc(spec.values, func(c settingValue) bool { return c.bytes > 0 || c.share > 0 })
-	// The image of a database may start its runtime with any setting.
+	// The default applies only if no unread configuration and no hint may set something else. A stateful container whose command does not
+	// run the runtime itself is probably a database, whose image may start the runtime with any setting.
 	mayHaveDefault := !all.isIncomplete && len(all.hints) == 0 && (!e.isRuntime || !all.hasData || slices.Contains(all.programs, e))
 	switch {
 	case !isCertain, hasNoMaximum && (!isNamed || all.isIncomplete):
@@ -118,8 +129,8 @@ func (all *evidence) specOf(e *Engine) *Spec {
 	return spec
 }
 
-// mayBeOfAnotherRole reports whether a setting may be from a file that the container does not read. Charts mount the files of all roles
-// into every pod.
+// mayBeOfAnotherRole reports whether a setting may be from a file that the container does not read. Charts mount the files of all roles,
+// such as primary.cnf and replica.cnf, into every pod. So a file is only sure to be read if it is the only one.
 func (all *evidence) mayBeOfAnotherRole(spec *Spec) bool {
 	isFromFile := spec.FromConfigMap && len(spec.engine.own(all.files)) > 0
 	return isFromFile && all.fileCount != 1
@@ -135,8 +146,9 @@ func (e *Engine) own(mentions []mention) (own []mention) {
 	return own
 }
 
-// mentionsFor returns the mentions that may be in force, and notes in the spec where they are from. An amount in an overriding variable
-// wins, and then one on the command line. Of all other places, any may be the one that counts.
+// mentionsFor returns the mentions that may be in force, and notes in the spec where they are from. An amount in a variable that overrides
+// the command line, such as _JAVA_OPTIONS, wins. Next comes an amount on the command line. Of all other places, any may be the one that
+// counts.
 func (all *evidence) mentionsFor(spec *Spec) []mention {
 	e := spec.engine
 	isOutranked := func(m mention) bool { return !m.overrides || !m.isAmount() }
@@ -169,15 +181,17 @@ func (all *evidence) covers(spec *Spec) bool {
 
 // read adds the values of some mentions to the spec, and reports whether it could parse all of them.
 func (s *Spec) read(mentions []mention, all *evidence) (isCertain bool) {
-	var most int64
+	var most int64 // the cap in bytes on a share of the limit, if an option gives one
 	for _, m := range mentions {
 		value := expand(m.value, func(name string) string { return all.amounts[name] })
 		c, ok := m.parseValue(value)
 		if !ok {
+			// The value refers to an unknown variable, and the container is given its memory limit. So a script probably computes the value
+			// from that limit.
 			s.derived = strings.HasPrefix(value, "$") && all.knowsLimit
 			return false
 		}
-		s.FromConfigMap = s.FromConfigMap || value != m.value
+		s.FromConfigMap = s.FromConfigMap || value != m.value // A variable from a ConfigMap was expanded.
 		if m.isMaximum {
 			most = max(most, c.bytes)
 			continue
@@ -206,8 +220,8 @@ func (s *Spec) Unknown(limit int64) recommender.Setting {
 	return s.engine.newSetting(s.engine.setting, 0, limit)
 }
 
-// Setting returns the engine's setting under a memory limit, which is 0 if there is none. Of several values the highest counts. That may
-// be too high, which does no harm unless it would raise the limit.
+// Setting returns the engine's setting under a memory limit. A limit of 0 means none. Of several values the highest counts. That may be too
+// high, which does no harm unless it would raise the limit.
 func (s *Spec) Setting(limit int64) recommender.Setting {
 	e, setting := s.engine, s.Unknown(limit)
 	follows := s.derived
@@ -218,12 +232,15 @@ func (s *Spec) Setting(limit int64) recommender.Setting {
 		// The highest value is a share of the limit, but a fixed amount may be in force instead. A lower limit could fall below that
 		// amount.
 		hidesAmount := highest.share > 0 && slices.ContainsFunc(s.values, func(c settingValue) bool { return c.bytes > 0 })
+		// The program may have a cache that is larger than the heap, so the heap does not show what the container needs.
 		hasLargerCache := slices.ContainsFunc(s.hints, func(value string) bool {
 			c, ok := undescribedOption.parseValue(value)
 			return ok && bytes(c) > bytes(highest) && c.share < 1 && strings.Trim(value, "0123456789") != "" // A bare number may count anything.
 		})
-		if hidesAmount || hasLargerCache || limit > 0 && bytes(highest) > limit && (differ || !s.mayRaise) {
-			return setting
+		// A value above the limit would raise the limit, so it has to be certain.
+		isDoubtfulRaise := limit > 0 && bytes(highest) > limit && (differ || !s.mayRaise)
+		if hidesAmount || hasLargerCache || isDoubtfulRaise {
+			return setting // still the unknown setting
 		}
 		setting, follows = e.newSetting(e.nameOf(highest.option), bytes(highest), limit), highest.share > 0
 		if e.reloads == never || setting.Bytes == 0 {
@@ -255,11 +272,14 @@ func capped(setting recommender.Setting, c settingValue) recommender.Setting {
 	return setting
 }
 
-// RanOutOfMemory reports whether an engine of a container has exited for lack of memory within its setting. The container may be nil.
+// RanOutOfMemory reports whether an engine of a container has exited for lack of memory within its setting. The container may be nil. The
+// signs are a known termination message, or the engine's exit code. Some engines use that code only with an option such as
+// -XX:+ExitOnOutOfMemoryError, which the container must then have.
 func (s Set) RanOutOfMemory(c *Container, end *corev1.ContainerStateTerminated) bool {
 	return c != nil && slices.ContainsFunc(s, func(e *Engine) bool {
 		hasOption := e.exitOption == "" || slices.Contains(c.exitOptions, e) || slices.Contains(c.exitOptions, e.runtime)
 		hasMessage := slices.ContainsFunc(e.exitMessages, func(message string) bool { return strings.Contains(end.Message, message) })
-		return (hasMessage || hasOption && e.ExitCode != 0 && end.ExitCode == e.ExitCode) && (&evidence{Container: *c}).specOf(e) != nil
+		hasExitCode := hasOption && e.ExitCode != 0 && end.ExitCode == e.ExitCode
+		return (hasMessage || hasExitCode) && (&evidence{Container: *c}).specOf(e) != nil
 	})
 }

@@ -9,6 +9,9 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
+// The memory settings of databases and runtimes (engines) are found by searching texts for the names of their options. A Set is the list of
+// known engines. A normalized text is in lower case, with "-" for "_".
+//
 // In a TOML file, the option a.b may be written as b under the table header [a]. A search for the option's name would miss that. So this
 // file rewrites TOML with the whole name before each value.
 
@@ -31,7 +34,8 @@ func (s Set) withoutTables(text string) string {
 	return flat.String()
 }
 
-// namesTable reports whether a normalized text has the innermost table of any option.
+// namesTable reports whether a normalized text contains the name of the innermost table of any option, such as "block-cache" for
+// storage.block-cache.capacity. That is a cheap test of whether parsing is worthwhile.
 func (s Set) namesTable(text string) bool {
 	for _, e := range s {
 		for _, o := range e.options {
@@ -45,7 +49,8 @@ func (s Set) namesTable(text string) bool {
 
 func (o *option) innermostTable() string { return o.table[strings.LastIndex(o.table, ".")+1:] }
 
-// hasUnreadTable reports whether a normalized text still has the option's table, which withoutTables removes from all that it can read.
+// hasUnreadTable reports whether a normalized text still has the option's table, as a header or inline. withoutTables has then failed to
+// rewrite the text, so the option may be set in it without being found.
 func (o *option) hasUnreadTable(text string) bool {
 	if o.table == "" || !strings.Contains(text, o.innermostTable()) {
 		return false
@@ -55,9 +60,12 @@ func (o *option) hasUnreadTable(text string) bool {
 
 // hasSimpleKeys reports whether the whole name of each key in a TOML file is short, and the file is not packed with parts of names. The
 // parser spells out that name for every part of every key, so a few kilobytes of nested tables would take it gigabytes.
+//
+// It skips strings and comments, and cuts the rest into pieces at brackets, "=", "," and line ends. It limits the length of each piece that
+// is a key or a header, the dots in each piece and in the whole file, and the nesting of brackets.
 func hasSimpleKeys(text string) bool {
 	const longestKey, mostDots, deepest, bytesPerDot = 128, 5, 4, 16
-	start, dots, depth := 0, 0, 0
+	start, dots, depth := 0, 0, 0 // where the current piece begins, its dots, and the open brackets
 	dotsLeft := 2 + len(text)/bytesPerDot
 	for at := 0; at < len(text); at++ {
 		switch text[at] {
@@ -120,6 +128,7 @@ func stringLength(text string) int {
 	return len(text)
 }
 
+// flatten writes a line such as "a.b = value;" for each value in a table and in the tables inside it.
 func flatten(out *strings.Builder, prefix string, table map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(table)) {
 		value := table[key]

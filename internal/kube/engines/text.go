@@ -9,18 +9,18 @@ import (
 	"strings"
 )
 
-// This file finds the memory setting of an engine, such as -Xmx2g or innodb_buffer_pool_size = 4G, in a text. The text may be a command
-// line, a script, or a file of any format. It is unknown which file an engine reads in which way, so the code looks for the name of an
-// option in any text, and takes what follows for its value.
+// An engine is a database or a runtime, and a Set lists the known ones. This file finds the memory setting of an engine, such as -Xmx2g or
+// innodb_buffer_pool_size = 4G, in a text. The text may be a command line, a script, or a file of any format. It is unknown which file an
+// engine reads in which way, so the code looks for the name of an option in any text, and takes what follows for its value.
 
 // option is a name under which an engine takes its setting.
 type option struct {
 	engine     *Engine
 	name, key  string // the key is how normalize spells the name
-	table      string // what the key has before its last dot
-	isShare    bool
-	isMaximum  bool // its value bounds a share
-	identifies bool // other programs do not have it
+	table      string // what the key has before its last dot, which TOML may write as a [table] header
+	isShare    bool   // its value is a share of the memory limit
+	isMaximum  bool   // its value is the most bytes that such a share may come to
+	identifies bool   // other programs do not have it, so it shows that the container runs this engine
 }
 
 func (o *option) isAmount() bool { return !o.isShare && !o.isMaximum }
@@ -49,9 +49,10 @@ func normalize(text string) string {
 
 func keyOf(option string) string { return strings.TrimLeft(normalize(option), "-") }
 
+// lineEnds turns carriage returns into line feeds and non-breaking spaces into plain ones, and removes byte-order marks.
 var lineEnds = strings.NewReplacer("\r", "\n", "\u00a0", " ", "\ufeff", "")
 
-// clean returns a text without its comments and tables.
+// clean returns a text without its comments, and with the keys in TOML tables rewritten to their whole names.
 func (s Set) clean(text string) string {
 	return s.withoutTables(withoutComments(lineEnds.Replace(strings.ReplaceAll(text, "\r\n", "\n"))))
 }
@@ -75,6 +76,7 @@ func (s Set) scan(text string) (found []mention) {
 
 // scan returns the different mentions of the option in a text, which is also given in its normalized form.
 func (o *option) scan(text, normal string) (found []mention) {
+	// The option may be in a TOML table that could not be parsed. A mention without a value makes the setting unknown.
 	if o.hasUnreadTable(normal) {
 		found = append(found, mention{option: o})
 	}
@@ -92,8 +94,11 @@ func (o *option) scan(text, normal string) (found []mention) {
 		if !ok {
 			continue
 		}
+		// A repeated mention moves to the end, because the last one counts on a command line.
 		found = append(slices.DeleteFunc(found, func(other mention) bool { return other == m }), m)
 		if len(found) > maxValues {
+			// Keep one real mention, which may identify the engine. Those without a value make the setting unknown. There are two because
+			// lastOfEach keeps one with a prefix and one without.
 			return []mention{found[0], {option: o}, {option: o, hasPrefix: true}}
 		}
 	}
@@ -114,7 +119,8 @@ func isLetter(b byte) bool { return 'a' <= b|0x20 && b|0x20 <= 'z' }
 
 func isDigit(b byte) bool { return '0' <= b && b <= '9' }
 
-// read returns the mention between two parts of a text, and false if the option's name is only a part of another word.
+// read returns the mention for an occurrence of the option's name, given the text before and after the name. It returns false if the name
+// is only a part of another word, or does not set the option.
 func (o *option) read(before, after string) (mention, bool) {
 	const shortestSuffix, longestAssignment = 6, 200
 	endsInWord := func(text string) bool {
@@ -125,10 +131,10 @@ func (o *option) read(before, after string) (mention, bool) {
 	if continues || endsInWord(before) {
 		return m, false
 	}
-	if m.hasPrefix && len(o.key) < shortestSuffix {
+	if m.hasPrefix && len(o.key) < shortestSuffix { // A short name ends many unrelated names.
 		return m, false
 	}
-	if strings.HasSuffix(before, "</") || strings.HasSuffix(strings.TrimRight(before, "({"), "$") { // It only refers to the option.
+	if strings.HasSuffix(before, "</") || strings.HasSuffix(strings.TrimRight(before, "({"), "$") { // as in </name> or ${NAME}
 		return m, false
 	}
 	m.value = strings.Clone(assignedAmount(after[:min(len(after), longestAssignment)]))
@@ -153,10 +159,13 @@ func assignedAmount(text string) string {
 		text = strings.TrimPrefix(text, "- ")
 	}
 	text = strings.TrimLeft(text, spaces+quotes)
+	// A value is a number, a reference to a variable, or "off".
 	if text == "" || !strings.ContainsRune("0123456789.$o", rune(text[0])) {
 		return ""
 	}
 	value := text[:valueLength(text)]
+	// A unit may follow after blanks, as in "2 GB". Digits after blanks are kept too, so that "1 000" fails to parse instead of counting as
+	// 1.
 	if unit := strings.TrimLeft(text[len(value):], " \t"); len(value)+len(unit) < len(text) {
 		if end := strings.IndexAny(unit, spaces+`"'<`); end >= 0 {
 			unit = unit[:end]
@@ -210,7 +219,8 @@ func (c settingValue) isCapped(limit int64) bool {
 	return c.most > 0 && int64(c.share*float64(limit)) >= c.most
 }
 
-// parseValue parses a value of the option, such as 2G, 50% or 0.25.
+// parseValue parses a value of the option, such as 2G, 50% or 0.25. For an option that counts bytes, a number between 0 and 1 can only be a
+// share.
 func (o *option) parseValue(value string) (settingValue, bool) {
 	number, isPercent := strings.CutSuffix(value, "%")
 	share, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
@@ -228,7 +238,8 @@ func (o *option) parseValue(value string) (settingValue, bool) {
 
 var amountPattern = regexp.MustCompile(`^(\d*\.?\d+) ?(([kmgt])i?b?|b)?$`)
 
-// parseAmount reads an amount as engines write it. A bare number counts units. Prefixes are powers of 1024, except in some suffixes.
+// parseAmount reads an amount as engines write it. A bare number is multiplied by unit. Suffixes such as k or mb are powers of 1024, except
+// for those listed in decimal, which are powers of 1000.
 func parseAmount(text string, unit int64, decimal []string) (bytes int64, ok bool) {
 	parts := amountPattern.FindStringSubmatch(strings.ToLower(text))
 	if parts == nil {

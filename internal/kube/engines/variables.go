@@ -7,10 +7,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// This file searches the environment variables of a container for the memory setting of its engine, such as JAVA_OPTS=-Xmx2g. It also
-// expands references such as $(HEAP), because a command often takes the setting from a variable.
+// This file searches the environment variables of a container for the memory setting of its engine (its database or runtime), such as
+// JAVA_OPTS=-Xmx2g. It also expands references such as $(HEAP), because a command often takes the setting from a variable.
+//
+// A Set lists the known engines. A mention is a place that names an option of an engine, with its value. A hint is a value that looks like
+// a memory setting of any program. r.spend takes a cost from the budget that limits the work for one pod, and returns false when that is
+// used up.
 
-// readEnvironment adds what the variables of a container say, and returns the values of those that the spec has.
+// readEnvironment adds to c what the variables of a container say about engines. It returns the variables whose value is written in the
+// spec.
 func (r *podReader) readEnvironment(c *Container, container *corev1.Container) map[string]string {
 	s, values := r.set, map[string]string{}
 	for _, from := range container.EnvFrom {
@@ -32,14 +37,18 @@ func (r *podReader) readEnvironment(c *Container, container *corev1.Container) m
 			found.mentions = s.inVariable(v.Name, lastOfEach(found.mentions))
 			c.add(found)
 		case from.ConfigMapKeyRef != nil:
+			// The value is not known yet. A reference to the variable stands in for it, and is expanded once the ConfigMap has been read.
 			ref := from.ConfigMapKeyRef
 			c.add(s.readVariable(v.Name, "${"+v.Name+"}"))
 			c.references = append(c.references,
 				reference{configMap: ref.Name, keys: []string{ref.Key}, asVariables: true, variable: v.Name, optional: isTrue(ref.Optional)})
 		case from.ResourceFieldRef != nil && strings.HasSuffix(from.ResourceFieldRef.Resource, ".memory"):
+			// The variable gets the container's memory from the downward API. If it is an option of an engine, the setting is all of the
+			// limit. Otherwise a script may compute a setting from it, which the hint "$" records.
 			c.add(s.readVariable(v.Name, "100%"))
 			c.knowsLimit, c.hints = true, append(c.hints, "$")
 		case from.SecretKeyRef != nil:
+			// Secrets are never read. "$" stands for a value that is unknown.
 			secret := s.readVariable(v.Name, "$")
 			c.add(secret)
 			c.mentions = append(c.mentions, s.hiddenIn(v.Name)...)
@@ -51,6 +60,8 @@ func (r *podReader) readEnvironment(c *Container, container *corev1.Container) m
 
 func isTrue(b *bool) bool { return b != nil && *b }
 
+// readVariable returns what a variable says about engines. It searches "NAME=value", because the option may be the name, as in
+// REDIS_MAXMEMORY=2g, or be inside the value, as in JAVA_OPTS=-Xmx2g.
 func (s Set) readVariable(name, value string) signs {
 	text := name + "=" + s.clean(value)
 	found := signs{mentions: s.scan(text), hints: hintsIn(text)}
@@ -67,7 +78,8 @@ func (e *Engine) mayBeOverridden() bool {
 	return len(e.overridingVariables) > 0 || (e.runtime != nil && e.runtime.mayBeOverridden())
 }
 
-// inVariable returns mentions as they count in a variable, which may win over the command line.
+// inVariable returns a copy of the mentions that were found in the variable of a name. If that variable wins over an engine's command line,
+// as _JAVA_OPTIONS does, the mentions of that engine are marked as overriding.
 func (s Set) inVariable(name string, mentions []mention) []mention {
 	mentions = slices.Clone(mentions)
 	for _, e := range s {
@@ -94,8 +106,8 @@ func (s Set) hiddenIn(name string) (mentions []mention) {
 	return mentions
 }
 
-// expand replaces the references to variables that have a value, as far as the budget allows. Variables that refer to each other could
-// otherwise double with each one.
+// expand replaces the references to variables that have a value, as far as the budget allows. Without the budget, a chain such as
+// B=$(A)$(A), C=$(B)$(B) would double the text with each variable.
 func (r *podReader) expand(c *Container, text string, values map[string]string) string {
 	return expand(text, func(name string) string {
 		if !r.spend(c, len(values[name])) {

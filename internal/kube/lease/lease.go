@@ -14,13 +14,16 @@ import (
 
 // Config describes the part of one replica in an election.
 type Config struct {
-	// Lock is the Lease. With the replica's address as its identity, a replica that crashes and restarts in its pod holds it again at once.
+	// Lock is the Lease, with the identity of this replica. Use an identity that survives a restart of the container, such as the replica's
+	// address. A replica that has crashed then finds its own name in the Lease, and need not wait for it to expire.
 	Lock resourcelock.Interface
-	// Duration is how long the others wait for a renewal. RenewDeadline is how long a renewal counts for this replica. The rest of
-	// Duration is for writes that are under way.
-	Duration, RenewDeadline  time.Duration
+	// Duration is how long the other replicas wait after the last renewal before they take the Lease. RenewDeadline is shorter: it is
+	// how long after a renewal this replica acts as the leader. The difference lets its last writes finish before another takes over.
+	Duration, RenewDeadline time.Duration
+	// RetryPeriod is the time between two attempts to take or renew the Lease. CallTimeout limits each call of the API server.
 	RetryPeriod, CallTimeout time.Duration
-	// Observe, if it is not nil, gets the outcome of each renewal, and of each read that fails or finds the Lease not to be this replica's.
+	// Observe, if it is not nil, is called after each attempt to write the Lease. It is also called after a read that has failed, or has
+	// shown that this replica is not the holder.
 	Observe func(Outcome)
 }
 
@@ -31,7 +34,9 @@ type Outcome struct {
 	Err      error
 }
 
-// Elector takes part in an election. It times each renewal, because the callbacks of client-go come too late if the process was frozen.
+// Elector takes part in an election, and records until when the last renewal makes this replica the leader. Callers compare that time with
+// the clock before they act. The callbacks of client-go are not enough: a process that was frozen for a while would go on acting as the
+// leader until client-go notices the loss.
 type Elector struct {
 	config  Config
 	elector *leaderelection.LeaderElector
@@ -67,8 +72,9 @@ func (e *Elector) Run(ctx context.Context) {
 // Holder returns the identity that was last seen in the Lease, or "".
 func (e *Elector) Holder() string { return e.elector.GetLeader() }
 
-// Term returns when this replica last began to hold the Lease, and until when no other one can. Both are zero until a write has been
-// acknowledged, and the end is also zero once the Lease is seen not to be this replica's, or is released.
+// Term returns when this replica last became the leader, and until when it is certain that no other replica is the leader. Both times are
+// zero until this replica has first written the Lease. until is also zero after a read has shown that this replica is not the holder, and
+// after Release.
 func (e *Elector) Term() (since, until time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -76,7 +82,9 @@ func (e *Elector) Term() (since, until time.Time) {
 }
 
 // Release lets another replica take over at once, if this one holds the Lease. If that fails, the Lease expires. Call it after Run has
-// returned; ctx may have ended. Client-go's ReleaseOnCancel also releases after each failed renewal, so with a slow API server the
+// returned; ctx may have ended.
+//
+// Client-go's option ReleaseOnCancel is not used, because it also releases after each failed renewal, so with a slow API server the
 // replicas would depose each other in turn.
 func (e *Elector) Release(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
@@ -93,7 +101,8 @@ func (e *Elector) Release(ctx context.Context, timeout time.Duration) {
 	})
 }
 
-// setHeldUntil reports whether a new term begins.
+// setHeldUntil records until when this replica is the leader. The zero time means that it is not. It returns true if the replica becomes
+// the leader by this call, which includes a renewal after the previous one has run out.
 func (e *Elector) setHeldUntil(until time.Time) (tookOver bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -106,7 +115,7 @@ func (e *Elector) setHeldUntil(until time.Time) (tookOver bool) {
 	return tookOver
 }
 
-// timedLock is the lock that client-go's elector gets. It limits each call, and tells the Elector of its outcome.
+// timedLock wraps the lock for client-go's elector. It gives each call a timeout, and reports the outcome to the Elector.
 type timedLock struct {
 	resourcelock.Interface
 	elector *Elector
@@ -139,6 +148,8 @@ func (l timedLock) Update(ctx context.Context, record resourcelock.LeaderElectio
 	return l.renew(ctx, func(ctx context.Context) error { return l.Interface.Update(ctx, record) })
 }
 
+// renew makes a write that takes or renews the Lease. The leadership counts from before the write, because the other replicas may see the
+// write, and begin to wait, long before its response arrives here.
 func (l timedLock) renew(ctx context.Context, write func(context.Context) error) error {
 	config := &l.elector.config
 	ctx, cancel := context.WithTimeout(ctx, config.CallTimeout)

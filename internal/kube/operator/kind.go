@@ -1,6 +1,9 @@
-// Package operator describes the custom resources of operators: where they keep the size and the number of their pods, and how they
-// show a rollout. A description is a YAML file, see docs/reference/formats.md. The package reads objects and makes patches, but does no I/O
-// with a cluster.
+// Package operator describes the custom resources of operators: where they keep the size and the number of their pods, and how they show a
+// rollout. A description is a YAML file, see docs/reference/formats.md. The package reads objects and makes patches, but does no I/O with a
+// cluster.
+//
+// Its users are the sources, which report workloads to Tidemark's server, and the agent, which resizes them. An engine is the database or
+// runtime in the pods, and its setting is the memory that it is configured to use, such as a buffer pool.
 package operator
 
 import (
@@ -46,9 +49,9 @@ func (t Type) QualifiedKind() string { return KindOf(t.Group, t.Kind) }
 // kubernetesKinds are the kinds of Kubernetes itself that make pods.
 var kubernetesKinds = []string{"Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "CronJob", "Job"}
 
-// KindOf returns the kind by which Tidemark names a workload, given its API version or group. The plain name belongs to Kubernetes, or
-// else to the built-in description that has it. A kind of that name in another group gets the group appended as kubectl takes it, such as
-// StatefulSet.apps.kruise.io, so that no comparison of kinds can mistake one for the other.
+// KindOf returns the kind by which Tidemark names a workload, given its API version or group. That is usually the plain kind. But a custom
+// kind may have the same name as a kind of Kubernetes, or as a built-in description in another group. It then gets its group appended, as
+// in StatefulSet.apps.kruise.io, so that no comparison of kinds can mistake one for the other.
 func KindOf(apiVersion, kind string) string {
 	group, _, _ := strings.Cut(apiVersion, "/")
 	if !strings.Contains(group, ".") { // The group of a custom resource has a dot.
@@ -66,46 +69,50 @@ func KindOf(apiVersion, kind string) string {
 type Kind struct {
 	Type
 
-	Name string // of a built-in description, or else its file
+	Name string // the name of a built-in description, or else the path of the description's file
 
 	// Workload is the custom kind that the resource owns and that makes its pods, or nil if there is none in between.
 	Workload *Type
 	// PodLabel is a label of pods whose value is the workload's name. It is optional, and saves listing other pods.
 	PodLabel string
-	// HashLabel is set if the pods belong to ReplicaSets, whose names are the workload's and the value of this label.
+	// HashLabel is set if the pods belong to ReplicaSets. It is the label of pods whose value follows the workload's name in the name of
+	// their ReplicaSet, as pod-template-hash does for a Deployment.
 	HashLabel string
-	// Annotate says that annotations of the resource do not restart its pods.
+	// Annotate says that the agent may annotate the resource, because that restarts no pods.
 	Annotate bool
 	// ShardLabels are equal on workloads that are replicas of each other.
 	ShardLabels []string
-	// DerivedSetting is a setting of the engine that the operator computes from the memory in the field, or empty.
+	// DerivedSetting is a setting of the engine that the operator computes from the container's memory in the custom resource, or empty.
 	DerivedSetting string
 	// RestartsStuckResizes says that the operator restarts a pod whose resize the kubelet does not make at once.
 	RestartsStuckResizes bool
 	// RecreatesWorkloads says that the operator deletes a StatefulSet that has an annotation which it does not expect.
 	RecreatesWorkloads bool
 
-	nameLabel, managedBy string            // see Owner
-	workloadLabels       map[string]string // see NameIn
-	templateRef          Path
-	observedGeneration   Path
-	updatedReplicas      Path       // in the custom workload
-	paused, rolling      conditions // any of them
-	ready, graceful      conditions // all of them
-	parts                []part
+	// These tie a workload to its custom resource: the label that has the resource's name, the value of the label
+	// app.kubernetes.io/managed-by, and further labels with fixed values.
+	nameLabel, managedBy string
+	workloadLabels       map[string]string
+
+	templateRef        Path       // leads to a reference to a Deployment that has the pod template
+	observedGeneration Path       // equals metadata.generation once the operator has seen a change
+	updatedReplicas    Path       // the number of updated pods, in the object of the type Workload
+	paused, rolling    conditions // if any holds, the agent waits
+	ready, graceful    conditions // all must hold for the resource to be ready, and for a change not to count as a restart
+	parts              []part
 }
 
 // part says where a custom resource has the size of some containers. A database may have one part for its data servers, and another for its
 // proxies.
 type part struct {
-	labels         map[string]string // of the workload
-	item           Path              // in the workload; its value is $item
-	workloadName   namePattern
-	container      string
-	resources      Path
+	labels         map[string]string // the part applies only to workloads with these labels
+	item           Path              // a path in the workload, whose value replaces $item in the paths below
+	workloadName   namePattern       // how the operator names the workload, for when its labels are unknown
+	container      string            // empty if resources selects the container by $container
+	resources      Path              // leads to the requests and limits
 	replicas       Path
-	fixedReplicas  string // why they must not be changed
-	deletesVolumes bool
+	fixedReplicas  string // why the number of replicas must not be changed, or ""
+	deletesVolumes bool   // removing a replica deletes its volumes
 	minReplicas    int32
 	setting        setting
 }
@@ -113,8 +120,8 @@ type part struct {
 // setting is a setting of the engine that gets a share of the memory whenever that changes.
 type setting struct {
 	path   Path
-	share  float64 // 0 if it keeps the share that it has, which takes SettingAnnotation
-	suffix string  // after the number of MiB
+	share  float64 // if 0, it keeps its present share, and changes only if the resource has SettingAnnotation
+	suffix string  // the unit to write after the number of MiB
 	unset  string  // what the engine takes if the resource has no value
 
 	isWithinRequest bool // the operator refuses a memory request below it
@@ -209,6 +216,7 @@ func Parse(file string, data []byte) (*Kind, error) {
 		return nil, r.Err()
 	}
 	k := &Kind{Name: file}
+	// These fields are kept as nodes, and read further below. The names at the end of the call are the required fields.
 	var workload, labels, parts yamlfile.Node
 	readFields(r, top, append(k.fields(), yamlfile.Fields{
 		{Name: "workload", To: &workload},
@@ -290,6 +298,7 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 	}
 	isOutsideSpec := func(p Path) bool { return p != nil && p[0] != step{key: "spec"} }
 	switch {
+	// Exactly one of the two must say which container is meant.
 	case (p.container == "") == (p.resources.index(containerVariable) < 0):
 		r.Failf(n, "needs one container: either write `container: NAME`, or select it in resources by [name=%s]", containerVariable)
 	case (p.item == nil) != (slices.Concat(p.resources, p.replicas).index(itemVariable) < 0):

@@ -17,18 +17,23 @@ import (
 
 // An operator makes workloads from a custom resource, so a new size has to be written into that resource's manifest. This file finds the
 // resource, and the field in it, from what the Tidemark server knows of a workload: its kind, its name and its labels.
+//
+// A Kind describes one operator's custom resource, and some such descriptions are built in. Each of its parts says where the resource has
+// the size of some containers, by a path such as spec.replsets[name=$item].resources. $item stands for the list item that a workload is
+// made from, and $container for the name of a container.
 
 const managedByLabel = "app.kubernetes.io/managed-by"
 
-// Workload is what the server knows of the controller of a service's pods.
+// Workload is what the server knows of the controller of some pods.
 type Workload struct {
 	Kind, Name string
 	Labels     map[string]string
-	LacksGroup bool // its source cannot tell API groups apart
+	LacksGroup bool // the API group is unknown, as when the workload was read from Prometheus
 }
 
 // MayBe reports whether the workload may be an object of some API version or group, and kind.
 func (w Workload) MayBe(apiVersion, kind string) bool {
+	// KindOf appends the group to a custom kind whose name is ambiguous, as in StatefulSet.apps.kruise.io.
 	qualified := KindOf(apiVersion, kind)
 	if w.isCustom() && slices.Contains(kubernetesKinds, qualified) {
 		return false
@@ -36,12 +41,14 @@ func (w Workload) MayBe(apiVersion, kind string) bool {
 	return w.Kind == qualified || (w.LacksGroup && w.Kind == kind)
 }
 
+// isCustom reports whether the workload is known to be a custom resource. Such a workload is reported with a label that says that its own
+// labels are missing for that reason.
 func (w Workload) isCustom() bool {
 	return w.Labels[model.LabelsMissing] == model.LabelsOfCustomResource
 }
 
-// is reports whether the workload is of a custom type. If the type has the name of a built-in kind, such as StatefulSet, a workload of that
-// kind is taken for the built-in one unless it is known to be a custom resource.
+// is reports whether the workload is of a custom type. If the type has the name of a kind of Kubernetes, such as StatefulSet, a workload of
+// that kind is taken for Kubernetes' own unless it is known to be a custom resource.
 func (w Workload) is(t Type) bool {
 	return w.MayBe(t.Group, t.Kind) && (w.isCustom() || !slices.Contains(kubernetesKinds, w.Kind))
 }
@@ -67,8 +74,8 @@ func (w Workload) has(labels map[string]string) bool {
 // ManagedBy returns the tool that the workload names as its manager, or "".
 func (w Workload) ManagedBy() string { return w.Label(managedByLabel) }
 
-// Owner returns the first of the kinds, or else of the built-in ones, that a workload is or belongs to. The name is that of the
-// custom resource, and empty if the workload does not tell it.
+// Owner returns the description of the custom resource that a workload is or belongs to, or nil. It tries the given kinds before the
+// built-in ones. name is the name of the custom resource, and is empty if the workload's labels do not tell it.
 func (w Workload) Owner(kinds []*Kind) (kind *Kind, name string) {
 	for _, k := range slices.Concat(kinds, builtInKinds()) {
 		switch {
@@ -102,7 +109,7 @@ func (k *Kind) ResourcesPath(w Workload, container string) Path {
 	return nil
 }
 
-// Describes returns the first of the kinds, or else of the built-in ones, that an object is of, or nil.
+// Describes returns the description for objects of an API version and a kind, or nil. It tries the given kinds before the built-in ones.
 func Describes(kinds []*Kind, apiVersion, kind string) *Kind {
 	for _, k := range slices.Concat(kinds, builtInKinds()) {
 		if k.Is(metav1.OwnerReference{APIVersion: apiVersion, Kind: kind}) {
@@ -112,19 +119,20 @@ func Describes(kinds []*Kind, apiVersion, kind string) *Kind {
 	return nil
 }
 
-// ResourcesIn returns where a custom resource may have the requests and limits of a container. It returns nothing unless the resource
-// makes the workload, by the workload's labels or else by its name. There are several paths if neither tells the item of a list.
+// ResourcesIn returns where a custom resource may have the requests and limits of a container. It returns nothing unless the workload is
+// made from this resource. Either the workload's labels show that, or its name is one that the operator would give it. There are several
+// paths if neither shows which item of a list in the resource the workload is made from.
 func (k *Kind) ResourcesIn(resource map[string]any, w Workload, container string) (paths []Path) {
 	owner, ownerName := w.Owner([]*Kind{k})
 	isOwner := owner == k && ownerName == textAt(resource["metadata"], "name")
-	if owner != nil && ownerName != "" && !isOwner {
+	if owner != nil && ownerName != "" && !isOwner { // The workload names another resource as its owner.
 		return nil
 	}
 	for _, p := range k.parts {
 		if p.container != "" && p.container != container {
 			continue
 		}
-		items := []string{""}
+		items := []string{""} // A path without $item is tried once.
 		if p.resources.index(itemVariable) >= 0 {
 			items = p.resources.choices(itemVariable, resource)
 		}
@@ -138,7 +146,8 @@ func (k *Kind) ResourcesIn(resource map[string]any, w Workload, container string
 	return paths
 }
 
-// itemLabel returns the value of $item for a workload, if one of its labels has that.
+// itemLabel returns the value of $item for a workload, if the part takes it from a label, by a path such as
+// metadata.labels[example.com/pool]. Otherwise it returns "", because the server knows no other fields of the workload.
 func (p *part) itemLabel(w Workload) string {
 	if keys, _ := p.item.Keys(); len(keys) == 3 && keys[0] == "metadata" && keys[1] == "labels" {
 		return w.Label(keys[2])
@@ -146,6 +155,7 @@ func (p *part) itemLabel(w Workload) string {
 	return ""
 }
 
+// mayMake reports whether the operator makes workloads of this workload's kind.
 func (k *Kind) mayMake(w Workload) bool {
 	if k.Workload != nil {
 		return w.is(*k.Workload)
@@ -156,7 +166,7 @@ func (k *Kind) mayMake(w Workload) bool {
 // namePattern is how an operator names a workload, such as {metadata.name}-$item. A star stands for any text.
 type namePattern struct {
 	text   string
-	fields map[string]Path // by their text, with its braces
+	fields map[string]Path // the path of each placeholder, by its text such as "{metadata.name}"
 }
 
 var nameField = regexp.MustCompile(`\{[^{}]*\}`)
@@ -170,6 +180,7 @@ func (p *namePattern) UnmarshalText(text []byte) error {
 		}
 		p.fields[field] = fieldPath
 	}
+	// The literal text must be valid in a name. The two letters stand in for the placeholders, so that it may begin or end with a dash.
 	rest := strings.NewReplacer(itemVariable, "", "*", "").Replace(nameField.ReplaceAllString(p.text, ""))
 	if len(p.fields) == 0 || len(validation.IsDNS1123Subdomain("a"+rest+"a")) > 0 {
 		return fmt.Errorf(`%.80q is no name of a workload: write one with a field of the resource, such as "{metadata.name}-%s"`, text, itemVariable)

@@ -11,7 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// The variables that a path may select list items by.
+// A path may select a list item by one of these variables, as in containers[name=$container]. They are replaced before the path is used:
+// the first by the name of a container, and the second by a value from the workload, such as the name of its replica set.
 const (
 	containerVariable = "$container"
 	itemVariable      = "$item"
@@ -20,11 +21,13 @@ const (
 // Path leads to a value in an object, as in spec.replsets[name=rs0].resources or metadata.labels[app.kubernetes.io/name].
 type Path []step
 
-// step is a key of a map, or, with a value, the item of a list that has the value under that key.
+// step is one element of a path. Without a value, it selects the key of a map. With a value, as in [name=rs0], it selects the item of a
+// list whose field key has that value.
 type step struct{ key, value string }
 
 var (
-	plainKey    = regexp.MustCompile(`^[A-Za-z_][\w-]*$`)
+	plainKey = regexp.MustCompile(`^[A-Za-z_][\w-]*$`)
+	// stepPattern matches ".key", "[key]" or "[key=value]". Its groups are the key after a dot, the key in brackets, and the value.
 	stepPattern = regexp.MustCompile(`^(?:\.([A-Za-z_][\w-]*)|\[([\w./-]+)(?:=(\$?[\w./-]+))?\])`)
 )
 
@@ -99,7 +102,8 @@ func (p Path) IsManagedBy(entry metav1.ManagedFieldsEntry) bool {
 	return p.isIn(fields)
 }
 
-// isIn reports whether the path is in a set of fields in the format FieldsV1.
+// isIn reports whether the path is in a set of fields in the format FieldsV1 of managedFields. There, "f:NAME" is the field of a map, and
+// `k:{"name":"rs0"}` is the item of a list with those keys.
 func (p Path) isIn(fields map[string]any) bool {
 	if len(p) == 0 {
 		return true
@@ -131,7 +135,7 @@ func (p Path) index(variable string) int {
 	return slices.IndexFunc(p, func(s step) bool { return s.value == variable })
 }
 
-// with returns the path with a value in place of a variable. An empty value selects nothing.
+// with returns the path with a value in place of a variable. An empty value leaves the variable in place, so that the path matches no item.
 func (p Path) with(variable, value string) Path {
 	p = slices.Clone(p)
 	for i := range p {
@@ -144,8 +148,8 @@ func (p Path) with(variable, value string) Path {
 
 var pointerEscapes = strings.NewReplacer("~", "~0", "/", "~1")
 
-// find returns the value at the path and its JSON pointer. The value is nil if only the last key is missing, and ok is false if
-// more is.
+// find returns the value at the path and its JSON pointer. If only the last key of a map is missing, the value is nil and ok is true, so a
+// patch can add it at that pointer. If anything before it, or a list item, is missing, ok is false.
 func (p Path) find(object map[string]any) (value any, pointer string, ok bool) {
 	value = object
 	for _, s := range p {
@@ -173,7 +177,8 @@ func (p Path) text(object map[string]any) string {
 	return textOf(value)
 }
 
-// choices returns the values of a variable that select a list item in an object.
+// choices returns the values that a variable in the path can take in an object. For spec.pools[name=$item], those are the names of all
+// pools. The path must have the variable.
 func (p Path) choices(variable string, object map[string]any) []string {
 	i := p.index(variable)
 	list, _, _ := p[:i].find(object)

@@ -24,7 +24,8 @@ const (
 	maxExamples = 3
 )
 
-// describeAlerts returns a line for each of the first alerts of each kind that has a title, and one for the rest.
+// describeAlerts returns a line for each of the first maxAlerts alerts of each reason code, and one line that counts the rest. It skips the
+// codes for which titleOf returns "", which is how the caller selects either problems or warnings.
 func describeAlerts(alerts []state.Alert, titleOf func(code string) string) (lines []string) {
 	counts := map[string]int{}
 	for _, alert := range alerts {
@@ -46,8 +47,8 @@ func describeAlerts(alerts []state.Alert, titleOf func(code string) string) (lin
 }
 
 // withPolicyDetails adds details to the alerts which say that a service may be meant to have another policy. The stored reason does not
-// name that policy, because the service's tenant can read the reason. A token that may read the policy file may see the name. Only the
-// alerts that the status lists are changed.
+// name that policy, because the team that owns the service can read the reason, but may not be allowed to read the policy file. So call
+// this only for a caller who may read that file. Only the alerts that the status lists are changed.
 func (s *Server) withPolicyDetails(alerts []state.Alert) []state.Alert {
 	listed := 0
 	for i, alert := range alerts {
@@ -66,8 +67,8 @@ func (s *Server) withPolicyDetails(alerts []state.Alert) []state.Alert {
 	return alerts
 }
 
-// describeHeldRaises describes the services that lack CPU or memory and whose scale-up is held back, in one line for each cause. In a fleet
-// that is only observed there are many such services, and a person has to do the same thing for all of them.
+// describeHeldRaises describes the services that lack CPU or memory and whose scale-up is held back, in one line for each cause (HoldCode).
+// Where Tidemark may only observe, there are many such services, and a person has to do the same thing for all of them.
 func describeHeldRaises(alerts []state.Alert) (lines []string) {
 	byCause := map[string][]state.Alert{}
 	for _, alert := range alerts {

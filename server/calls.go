@@ -18,12 +18,15 @@ import (
 var errNotReady = api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
 	"the server is loading its state from ClickHouse; try again")
 
-// checkReady refuses calls that need the state until the state is loaded. Otherwise a client would conclude that there are no services.
+// checkReady refuses calls that need the state until the state is loaded. Otherwise a client would conclude that there are no services. The
+// state is the server's copy, in memory, of each service's latest recommendation. Health checks, reflection, the status and the caller's
+// identity do not need it.
 func (s *Server) checkReady(method string) error {
 	if s.ready.Load() || !strings.HasPrefix(method, "/tidemark.") ||
 		method == tidemarkv1.QueueService_GetStatus_FullMethodName || method == tidemarkv1.CallerService_GetCaller_FullMethodName {
 		return nil
 	}
+	// These calls are from a person who wants to stop or set the changes of a service, so the error says what to do meanwhile.
 	if strings.HasPrefix(method, "/"+tidemarkv1.OverrideService_ServiceDesc.ServiceName) {
 		return api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY,
 			"the server is loading its state from ClickHouse: "+overrideapi.OutageHint)
@@ -56,6 +59,7 @@ func endWith(stopping context.Context) grpc.StreamServerInterceptor {
 		wrapped := middleware.WrapServerStream(stream)
 		wrapped.WrappedContext = ctx
 		err := handler(server, wrapped)
+		// The server has ended the stream, and the client has not. Tell the client to connect again.
 		if stopping.Err() != nil && stream.Context().Err() == nil {
 			return api.Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY, "the server is stopping; try again")
 		}

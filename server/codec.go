@@ -18,6 +18,7 @@ const (
 	maxInnerFields = 1_500_000
 )
 
+// errTooManyItems names the limit of the API, which validation enforces after decoding. maxFields is higher, and only protects the memory.
 var errTooManyItems = errors.New("too many items: no call takes more than 100000")
 
 // boundedCodec refuses requests with absurdly many items before it decodes them. An empty item takes two bytes on the wire and
@@ -27,6 +28,8 @@ type boundedCodec struct{ encoding.CodecV2 }
 // Unmarshal implements encoding.CodecV2.
 func (c boundedCodec) Unmarshal(data mem.BufferSlice, message any) error {
 	samples, isSamples := message.(*tidemarkv1.WriteSamplesRequest)
+	// A field takes at least two bytes, so a short request cannot have too many. Samples are always counted, because they have a faster
+	// decoder of their own, which needs the count.
 	if !isSamples && data.Len() <= 2*maxFields {
 		return c.CodecV2.Unmarshal(data, message)
 	}
@@ -45,6 +48,7 @@ func (c boundedCodec) Unmarshal(data mem.BufferSlice, message any) error {
 	}
 }
 
+// countFields counts the top-level fields of an encoded message, up to its end or to the first malformed field.
 func countFields(encoded []byte) (count int) {
 	for {
 		_, _, length := protowire.ConsumeField(encoded)

@@ -21,8 +21,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Config says how a server runs. Its fields are flags of the command line.
-// In Go, Listen is required, and an empty HTTPListen disables the console. Any other field that is zero takes its default.
+// Config says how a server runs. Its fields are flags of the command line. In Go, Listen is required, and an empty HTTPListen disables the
+// console. Any other field that is zero takes its default. A service is what Tidemark sizes, such as a container of a Deployment. A signal
+// is an event that needs a quick answer, such as an OOM kill.
 type Config struct {
 	Listen      string           `default:"localhost:8433" placeholder:"HOST:PORT" help:"Address to listen on for gRPC."`
 	HTTPListen  string           `name:"http-listen" default:"localhost:8434" placeholder:"HOST:PORT" help:"Address to listen on for the console, the HTTP API, /metrics, /healthz and /readyz. Empty to disable."`
@@ -61,7 +62,8 @@ type Config struct {
 	Version      string              `kong:"-"`
 	Metrics      prometheus.Gatherer `kong:"-"` // served beside the server's own; optional
 
-	// WithoutAgents says that the server only serves a report or a test, so no service gets the reason NO_AGENT.
+	// WithoutAgents says that the server only serves a report or a test. No agent is then expected to apply recommendations, so no service
+	// is marked as lacking one (the reason NO_AGENT).
 	WithoutAgents bool `kong:"-"`
 }
 
@@ -79,14 +81,14 @@ type Tables interface {
 	Recommendations(ctx context.Context, yield func(storage.Record)) error
 	// SaveRecommendations stores all changes or none.
 	SaveRecommendations(ctx context.Context, changes []storage.Change) error
-	// LoweredSince returns the services that got a target below their size since the given time, and when that first happened.
+	// LoweredSince returns the services for which a scale-down was published since the given time, and when that first happened.
 	LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error)
 	// Signals returns the services that have a signal which was stored within the lookback.
 	Signals(ctx context.Context, lookback time.Duration) ([]storage.Arrival, error)
 	// Health tells how fresh the usage is.
 	Health(ctx context.Context) (storage.Health, error)
-	api.History
-	api.RunTable
+	api.History  // peak usage and past recommendations
+	api.RunTable // the runs of scheduled evaluations
 }
 
 // Share is a part of a whole, written as "5%" or "off".
@@ -149,7 +151,7 @@ func (c *Config) validateEvaluations() error {
 		return fmt.Errorf("--workers %d is out of range: write a number from 1 to %d", c.Workers, maxWorkers)
 	case c.BatchSize < 0 || c.BatchSize > evaluation.MaxBatchSize:
 		return fmt.Errorf("--batch-size %d is out of range: write a number from 1 to %d", c.BatchSize, evaluation.MaxBatchSize)
-	case c.Brake != BrakeOff && !(c.Brake >= 0 && c.Brake <= 1):
+	case c.Brake != BrakeOff && !(c.Brake >= 0 && c.Brake <= 1): // This form also refuses NaN.
 		return fmt.Errorf("the Brake %v is out of range: write a share up to 1, such as 0.05, or server.BrakeOff", c.Brake)
 	case retries.MaxAttempts < 0:
 		return fmt.Errorf("--max-attempts %d is negative: write 1 for no retries", retries.MaxAttempts)

@@ -18,7 +18,8 @@ import (
 
 // ClickHouse stores a table in parts. When it finds a broken part, it detaches the part, and those rows are missing from then on. If they
 // held sizes or signals, such as an OOM kill, a scale-down could take away memory that a service needs. This file shows broken parts in the
-// status, and blocks scale-downs for three minutes, in which the sources can repeat their reports.
+// status, and blocks scale-downs for three minutes, in which the sources can repeat their reports. Sources are the programs that report
+// sizes and usage.
 
 // damageInterval is how soon the status shows that broken parts were deleted, or that a restart of ClickHouse has found new ones.
 const damageInterval = 10 * time.Second
@@ -35,8 +36,8 @@ type damageLister interface {
 // damage is what the server knows about broken parts.
 type damage struct {
 	mu        sync.Mutex
-	tables    []clickhouse.Damage
-	holdUntil time.Time
+	tables    []clickhouse.Damage // what the last check has found
+	holdUntil time.Time           // scale-downs are blocked until then
 }
 
 // checkDamage shows broken parts in the status, and blocks scale-downs if a table of sizes or signals has new ones. ClickHouse does not
@@ -52,7 +53,7 @@ func (s *Server) checkDamage(ctx context.Context) error {
 	}
 	if err != nil {
 		show := s.SetProblem
-		if clickhouse.IsForbidden(err) { // as for the optional tables
+		if clickhouse.IsForbidden(err) { // A missing grant is only a warning, as the server can work without it.
 			show = s.SetWarning
 		}
 		show("broken parts", fmt.Errorf("it is unknown whether tables have broken parts: %w", err))
@@ -65,11 +66,11 @@ func (s *Server) checkDamage(ctx context.Context) error {
 	for _, table := range found {
 		problems = append(problems, errors.New(table.String()))
 		if table.LosesSizesOrSignals() && !slices.Contains(s.damage.tables, table) {
-			s.damage.holdUntil = time.Now().Add(model.MaxSilence)
+			s.damage.holdUntil = time.Now().Add(model.MaxSilence) // three minutes
 			s.worker.BlockScaleDowns(dataLost)
-			s.worker.EnforceHolds()
+			s.worker.EnforceHolds() // This withdraws the scale-downs that are already published.
 			if s.ingest != nil {
-				s.ingest.ForgetSizes()
+				s.ingest.ForgetSizes() // Otherwise a cache would drop the repeated reports as already stored.
 			}
 		}
 	}
@@ -78,14 +79,14 @@ func (s *Server) checkDamage(ctx context.Context) error {
 	return nil
 }
 
-// recheckDamage calls checkDamage, and reports whether no damage is left. Until then the poll has to repeat the check, because no table
-// changes when somebody deletes the broken parts.
+// recheckDamage calls checkDamage, and reports whether no damage is left. Its caller normally checks only when a table has changed, but
+// repeats the check after false. That is needed because no table changes when somebody deletes the broken parts.
 func (s *Server) recheckDamage(ctx context.Context) bool {
 	return s.checkDamage(ctx) == nil && !s.hasProblem("broken parts") // checkHealth reports outages
 }
 
-// blockScaleDowns calls the worker's BlockScaleDowns. An empty reason lifts the block, unless the wait after a loss of data is not over, or
-// scale-downs are blocked because of another server.
+// blockScaleDowns blocks all scale-downs for a reason, and reports whether that changes the block. An empty reason lifts the block, unless
+// the wait after a loss of data is not over, or another server (a rival) may be using the same tables.
 func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
 	s.damage.mu.Lock()
 	defer s.damage.mu.Unlock()
@@ -95,7 +96,8 @@ func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
 	return s.worker.BlockScaleDowns(cmp.Or(why, s.rivals.reason()))
 }
 
-// checkOptionalTables shows missing tables as a problem, and returns missing rights as warnings.
+// checkOptionalTables checks the tables that only some features need. It shows missing tables as a problem, and returns missing grants as
+// warnings.
 func (s *Server) checkOptionalTables(ctx context.Context) (warnings []string) {
 	if s.database == nil {
 		return nil

@@ -1,4 +1,5 @@
-// Package server is the Tidemark server: it loads its state from ClickHouse, evaluates services and answers calls.
+// Package server is the Tidemark server: it loads its state from ClickHouse, evaluates services and answers calls. A service is what
+// Tidemark sizes, such as a container of a Deployment. To evaluate it is to compute its recommendation, which an agent then applies.
 //
 // Begin with [New] (server.go), which puts the parts together, and [Server.Run] (serve.go). A request to evaluate a service then takes
 // this path:

@@ -26,7 +26,7 @@ const successorInterval = 2 * time.Second
 // fence wraps a leader.Fence so that callers get the same error from a replaced server as from a server that is stopping.
 type fence struct{ *leader.Fence }
 
-// Confirm implements state.Fence.
+// Confirm returns nil if no other server has begun to lead. It implements state.Fence.
 func (f fence) Confirm(ctx context.Context) error {
 	err := f.Fence.Confirm(ctx)
 	if errors.Is(err, leader.ErrDeposed) {
@@ -61,7 +61,7 @@ func hasSideEffects(fullMethod string) bool {
 	return options.GetIdempotencyLevel() != descriptorpb.MethodOptions_NO_SIDE_EFFECTS
 }
 
-// checkSuccessor ends the lead if another server has taken over.
+// checkSuccessor ends the lead if another server has taken over. Confirm does that as a side effect when it finds the successor.
 func (s *Server) checkSuccessor(ctx context.Context) {
 	_ = s.fence.Confirm(ctx) // checkHealth reports outages
 }

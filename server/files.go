@@ -18,6 +18,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
+// This file reloads the server's files while it runs. A hold stops all changes of size. The policy file can set one, and so can the mere
+// existence of the hold file (--hold-file).
+
 const (
 	// filesInterval is how soon a changed file is read.
 	filesInterval = time.Second
@@ -42,6 +45,8 @@ func (s *Server) followFiles(ctx context.Context) {
 		if isHeld := s.policies.Load().Hold; isHeld != before.Hold {
 			s.log.Warn("the hold of all changes has begun or ended", "hold", isHeld)
 		}
+		// updateBlock blocks scale-downs for the reason why, or lifts the block if no reason is left. When the block or the policies have
+		// changed, withdraw the published changes that are now forbidden, and evaluate every service again.
 		if changed := s.updateBlock(why); changed || s.policies.Load() != before {
 			s.worker.EnforceHolds()
 			s.worker.Enqueue(queue.Periodic, s.state.Names()...)
@@ -49,7 +54,7 @@ func (s *Server) followFiles(ctx context.Context) {
 	}, filesInterval)
 }
 
-// reloadSecurity reports whether the tokens and the certificate can be read.
+// reloadSecurity reads the tokens and the certificate again, shows their problems in the status, and reports whether both could be read.
 func (s *Server) reloadSecurity() bool {
 	var tokensErr error
 	if s.callers != nil {
@@ -94,7 +99,8 @@ func (s *Server) loadPolicies() error {
 	return nil
 }
 
-// setPolicies puts the policies of a file into force.
+// setPolicies puts the policies of a file into force. It also prepares a copy with a hold, so that followHoldFile only has to choose
+// between the two.
 func (s *Server) setPolicies(written *policy.Set) {
 	s.written = written
 	s.held = written.WithHold(fmt.Sprintf("the server's hold file %s exists, as with the chart's value `hold`", s.config.HoldFile))
@@ -113,9 +119,9 @@ func (s *Server) followHoldFile() {
 // policyReloader remembers the previous read of the policy file.
 type policyReloader struct {
 	content  []byte
-	policies *policy.Set
-	parseErr error
-	problem  error // of the last content that was read twice
+	policies *policy.Set // parsed from content
+	parseErr error       // from parsing content
+	problem  error       // what the status shows; a parse error only once its content was read twice
 }
 
 // reload puts a changed policy file into force once two reads in a row have returned the same content. A file that is still being written
@@ -129,15 +135,15 @@ func (r *policyReloader) reload(s *Server) error {
 		*r = policyReloader{problem: fmt.Errorf("--policy: %w", err)}
 		return r.problem
 	}
-	if bytes.Equal(content, *s.policyFile.Load()) {
+	if bytes.Equal(content, *s.policyFile.Load()) { // This content is in force already.
 		*r = policyReloader{}
 		return nil
 	}
-	if r.content == nil || !bytes.Equal(content, r.content) {
+	if r.content == nil || !bytes.Equal(content, r.content) { // the first read of this content
 		r.content = content
 		r.policies, r.parseErr = policy.Parse(s.config.Policy, content, s.config.DefaultMode)
 		if r.parseErr != nil || !r.policies.Hold {
-			return r.problem
+			return r.problem // Wait for the second read.
 		}
 	}
 	r.problem = r.parseErr

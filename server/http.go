@@ -46,6 +46,8 @@ func (s *Server) listenHTTP() (listener net.Listener, err error) {
 		s.log.Warn("serving only metrics and probes over HTTP", "reason", err)
 		return listener, nil
 	}
+	// Take the host as the user wrote it, and the port from the listener, as the configured port may be 0. ClientAddress turns that into an
+	// address that a client can dial.
 	host, _, _ := net.SplitHostPort(cmp.Or(s.config.HTTPListen, listener.Addr().String()))
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	address := secretfile.ClientAddress(net.JoinHostPort(host, port), s.config.TLSCert, s.config.TLSKey)
@@ -66,7 +68,8 @@ func (s *Server) listenHTTP() (listener net.Listener, err error) {
 // may protect the gRPC port and leave this one open for metrics.
 func (c *Config) checkExposure(address net.Addr) error {
 	tcp, ok := address.(*net.TCPAddr)
-	if ok && tcp.IP.IsLoopback() || c.Tokens != "" || c.TLSClientCA != "" || c.HTTPInsecure {
+	isLoopback := ok && tcp.IP.IsLoopback()
+	if isLoopback || c.Tokens != "" || c.TLSClientCA != "" || c.HTTPInsecure {
 		return nil
 	}
 	return errExposed
@@ -97,7 +100,7 @@ func (s *Server) probes() http.Handler {
 		metrics = append(metrics, s.config.Metrics)
 	}
 	mux := http.NewServeMux()
-	// Config.Metrics may repeat the metrics of the process.
+	// Config.Metrics may repeat the metrics of the process. Prometheus' library takes duplicates for an error, so go on after errors.
 	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}))
 	mux.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {

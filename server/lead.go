@@ -24,17 +24,21 @@ import (
 
 // This file is the work of the leader, which is the one server that evaluates services. It loads the state from ClickHouse, starts the
 // workers, and runs the loops that notice changes in the tables, such as a new size.
+//
+// The state (s.state) is the latest recommendation of each service, in memory. A signal is an event that needs a quick answer, such as an
+// OOM kill. The brake limits how many services may scale down within an hour. A hold stops all changes of a service. The turn is the right
+// to scale down, which only one of several servers on the same tables has.
 
 const (
 	servicesInterval = 3 * time.Second  // how soon a new size or a new service is noticed
-	reconcileAfter   = time.Hour        // how soon a forgotten service comes back when it is busy again
-	rereadInterval   = 30 * time.Second // how soon a size is noticed that became visible after newer ones, as on a replica
-	lateRows         = 5 * time.Minute  // how late that may be; beyond it, see reconcileAfter
+	reconcileAfter   = time.Hour        // how soon a service that was dropped for lack of usage is found again
+	rereadInterval   = 30 * time.Second // how soon a size is noticed that became visible after newer ones, as on a ClickHouse replica
+	lateRows         = 5 * time.Minute  // how late such a size may be; a later one waits for reconcileAfter
 	importsInterval  = 10 * time.Second // how soon a service is evaluated whose past sizes were written to the tables
 	healthInterval   = 15 * time.Second // how often ClickHouse is asked how fresh its usage is
-	brakeInterval    = 5 * time.Second  // how soon a free place in the brake is passed on
+	brakeInterval    = 5 * time.Second  // how soon a waiting scale-down starts when the brake has room
 	agentsInterval   = 2 * time.Second  // how soon recommendations show that an agent has come
-	groupsInterval   = time.Minute      // how soon groups follow new usage, or the end of an interval
+	groupsInterval   = time.Minute      // how often services that are scaled by groups of replicas are evaluated
 
 	componentsInterval = 5 * time.Second  // how soon the status shows what a source has reported to ClickHouse
 	totalsInterval     = 5 * time.Minute  // how soon the overview's chart shows the present hour
@@ -65,7 +69,7 @@ func (s *Server) lead(ctx context.Context) error {
 	group.Go(func() {
 		<-ctx.Done()
 		s.queue.ShutDown()
-		time.AfterFunc(stopGrace/2, cancel) // what is under way may end
+		time.AfterFunc(stopGrace/2, cancel) // Running evaluations get this long to finish.
 	})
 	group.Go(func() { s.followServices(ctx, newest) })
 	group.Go(func() { s.followHealth(ctx) })
@@ -101,6 +105,7 @@ func (s *Server) lead(ctx context.Context) error {
 	return nil
 }
 
+// reviewAgents enqueues the services whose recommendation is wrong about whether an agent is there to apply it.
 func (s *Server) reviewAgents(context.Context) {
 	s.worker.Enqueue(queue.Periodic, s.agents.Review()...)
 }
@@ -111,16 +116,19 @@ func (s *Server) saveTotals(ctx context.Context) {
 	}
 }
 
-// load reads all recommendations and services, and enqueues the services, those with recent signals first. It waits until
-// ClickHouse answers.
+// load reads all recommendations and services, and enqueues the services, those with recent signals first. It waits until ClickHouse
+// answers. It returns the time of the newest size that it has read.
+//
+// It first reads everything, and starts over if a read fails. Then it fills the state, and withdraws the stored changes that are no longer
+// allowed. Last it fills the queue.
 func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	var saved []model.Record
 	var services []model.Service
 	var signals []model.Arrival
-	var lowered map[string]time.Time
-	var restored time.Time
+	var lowered map[string]time.Time // the scale-downs of the last hour, by service
+	var restored time.Time           // when the tables were restored from a backup, or zero
 	read := func() error {
-		s.rivals.counted = time.Now()
+		s.rivals.counted = time.Now() // lowered will include what other servers have scaled down until now.
 		if s.ingest != nil {
 			if err := s.ingest.Load(ctx); err != nil {
 				return err
@@ -129,7 +137,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 		s.announceLead(ctx)
 		saved = nil
 		err := s.tables.Recommendations(ctx, func(r model.Record) {
-			r.Encoded = slices.Clone(r.Encoded)
+			r.Encoded = slices.Clone(r.Encoded) // The bytes are kept beyond this callback.
 			saved = append(saved, r)
 		})
 		if err == nil {
@@ -151,7 +159,8 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	}
 	err = s.worker.RetryOutages(ctx, func() error {
 		err := read()
-		if err != nil && !clickhouse.IsOutage(err) { // a restart would not help, and the status says what is wrong
+		if err != nil && !clickhouse.IsOutage(err) {
+			// A restart would not help. ErrSetup makes RetryOutages go on trying, while the status says what is wrong.
 			return fmt.Errorf("%w: %w", clickhouse.ErrSetup, err)
 		}
 		return err
@@ -182,7 +191,7 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	}
 	s.worker.RestoreBrake()
 	for _, signal := range signals {
-		if signal.Surge {
+		if signal.Surge { // a shortage of CPU, which waits behind other signals
 			s.worker.Enqueue(queue.Surge, signal.Service)
 		} else {
 			s.worker.Enqueue(queue.Signal, signal.Service)
@@ -214,27 +223,28 @@ func (s *Server) completeRescues(ctx context.Context) error {
 // latest row that it knows. A row can become visible after newer ones, so every rereadInterval it reads the last minutes again, and every
 // reconcileAfter it reads all services.
 func (s *Server) followServices(ctx context.Context, newest time.Time) {
+	// Each poll tells whether the table of sizes has changed since that poll was last due. The two kinds of reads need one each.
 	newRows, oldRows := s.newPoll(clickhouse.SubjectSizes), s.newPoll(clickhouse.SubjectSizes)
-	read, reread, reconciled := time.Now(), time.Now(), time.Now()
+	lastRead, lastReread, lastFullRead := time.Now(), time.Now(), time.Now()
 	every(ctx, dueInterval, func(ctx context.Context) {
-		if time.Since(read).Round(dueInterval) < servicesInterval {
+		if time.Since(lastRead).Round(dueInterval) < servicesInterval {
 			return
 		}
 		hasChanged := newRows.IsDue(ctx)
 		newest = rewind(newest)
 		since := newest
 		switch {
-		case time.Since(reconciled) > reconcileAfter:
+		case time.Since(lastFullRead) > reconcileAfter:
 			since = time.Time{}
-		case time.Since(reread) > rereadInterval && oldRows.IsDue(ctx):
-			reread = time.Now()
-			if late := reread.Add(-lateRows); late.Before(since) {
+		case time.Since(lastReread) > rereadInterval && oldRows.IsDue(ctx):
+			lastReread = time.Now()
+			if late := lastReread.Add(-lateRows); late.Before(since) {
 				since = late
 			}
 		case !hasChanged:
 			return
 		}
-		read = time.Now()
+		lastRead = time.Now()
 		latest, err := s.readServices(ctx, since, newest)
 		if err != nil {
 			newRows.Retry()
@@ -242,7 +252,7 @@ func (s *Server) followServices(ctx context.Context, newest time.Time) {
 			return
 		}
 		if since.IsZero() {
-			reconciled = time.Now()
+			lastFullRead = time.Now()
 		}
 		if latest.After(newest) {
 			newest = latest
@@ -285,6 +295,7 @@ func (s *Server) readServices(ctx context.Context, since, newest time.Time) (lat
 	if s.ingest != nil {
 		s.ingest.NoticeSizes(services)
 	}
+	// Skip the old rows that were only read again, and that the state already reflects.
 	if !since.IsZero() {
 		services = slices.DeleteFunc(services, func(service model.Service) bool { return !service.Time.After(newest) && s.knows(service) })
 	}
@@ -294,6 +305,7 @@ func (s *Server) readServices(ctx context.Context, since, newest time.Time) (lat
 			known, _ := s.state.Get(service.Name)
 			s.worker.Enqueue(ingest.TriggerFor(service, known), service.Name)
 		}
+		// A group is a further set of a service's replicas, and is stored as a service of its own. Its size matters to the base service.
 		if base, _, ok := model.CutGroup(service.Name); ok && s.hasGroups(base) {
 			s.worker.Enqueue(queue.Periodic, base)
 		}
@@ -307,7 +319,7 @@ func (s *Server) hasGroups(service string) bool {
 }
 
 // enqueueServicesWithGroups enqueues the services that are scaled by groups of replicas. A policy may allow a change of groups more often
-// than the sweep evaluates a service.
+// than the regular evaluation of all services runs.
 func (s *Server) enqueueServicesWithGroups(context.Context) {
 	for _, service := range s.state.Summaries() {
 		if service.HasGroups {
@@ -316,7 +328,8 @@ func (s *Server) enqueueServicesWithGroups(context.Context) {
 	}
 }
 
-// isNews reports whether a service has changed since its latest answer. Some platforms repeat each size every minute.
+// isNews reports whether a service has changed since its latest recommendation, or has none yet. A new row alone does not show that,
+// because some platforms repeat each size every minute.
 func (s *Server) isNews(service model.Service) bool {
 	latest, err := s.state.Get(service.Name)
 	return err == nil && (!matches(latest, service) || latest.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_PENDING)
@@ -331,16 +344,18 @@ func (s *Server) knows(service model.Service) bool {
 	return service.Exists() && matches(latest, service)
 }
 
+// matches reports whether a recommendation was computed from what a row says: the same size, limits, labels and workload, and a conflict in
+// both or in neither. A conflict means that two workloads are reported under one service name.
 func matches(latest *tidemarkv1.Recommendation, service model.Service) bool {
 	collides := model.HasReason(latest, reason.NameCollision) && !model.HasReason(latest, reason.WorkloadTaken)
 	return model.SizeFromAPI(latest.GetCurrent()) == service.Size && model.LimitsFromAPI(latest.GetCurrentLimits()) == service.Limits &&
 		maps.Equal(latest.GetLabels(), service.Labels) && proto.Equal(latest.GetWorkload(), service.Workload) && collides == (service.Conflict != "")
 }
 
-// noteServices makes services known, and forgets those that are gone, unless the state has learned otherwise since epoch.
-// It returns the time of the newest size.
+// noteServices adds services to the state, and removes those that are gone. epoch must be from a call of State.Epoch before the rows were
+// read: what the state has learned from a later read is then not overwritten. It returns the time of the newest size.
 func (s *Server) noteServices(ctx context.Context, epoch int64, services []model.Service) (newest time.Time) {
-	s.worker.EnforceHoldLabels(services)
+	s.worker.EnforceHoldLabels(services) // A label can put a service on hold, which must not wait for an evaluation.
 	var present []model.Service
 	var gone []string
 	for _, service := range services {

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// DialLocal returns an in-process connection with the role source, which needs neither a token nor TLS. Its calls wait until
-// Run has started. The caller closes it.
+// DialLocal returns an in-process connection, which needs neither a token nor TLS. Its calls have the rights of a source, which may write
+// usage and sizes and ask for evaluations. They wait until Run has started. The caller closes the connection.
 func (s *Server) DialLocal() (*grpc.ClientConn, error) { return dialInMemory(s.local) }
 
 // dialInMemory connects to a listener in memory, with flow-control windows of a fixed size. Otherwise gRPC enlarges them to 16 MiB, and

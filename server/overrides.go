@@ -19,7 +19,7 @@ const (
 	overridesInterval = 5 * time.Second
 )
 
-// loadOverrides reads the holds and pins, and applies them to the loaded recommendations. It waits while ClickHouse is away.
+// loadOverrides reads the holds and pins, and applies them to the loaded recommendations. It waits while ClickHouse is unavailable.
 func (s *Server) loadOverrides(ctx context.Context) error {
 	if s.overrides == nil {
 		return nil
@@ -31,7 +31,8 @@ func (s *Server) loadOverrides(ctx context.Context) error {
 	return nil
 }
 
-// refreshOverrides fails only if ClickHouse is away. The status shows any other error.
+// refreshOverrides reads the holds and pins from their table. It fails only if ClickHouse is unavailable or the context has ended. Any
+// other error is shown in the status.
 func (s *Server) refreshOverrides(ctx context.Context) error {
 	err := s.overrides.Refresh(ctx)
 	if errors.Is(err, clickhouse.ErrUnavailable) || ctx.Err() != nil {
@@ -44,7 +45,8 @@ func (s *Server) refreshOverrides(ctx context.Context) error {
 	return nil
 }
 
-// recheckOverrides reports whether the holds and pins could be read.
+// recheckOverrides reads the holds and pins again, and reports whether that worked. After false, its caller tries again even if the table
+// has not changed.
 func (s *Server) recheckOverrides(ctx context.Context) bool {
 	return s.refreshOverrides(ctx) == nil && !s.hasProblem("overrides") // checkHealth reports outages
 }

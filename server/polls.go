@@ -16,11 +16,11 @@ const dueInterval = time.Second
 
 // sharedTables are tables in ClickHouse, to which other processes may write.
 type sharedTables interface {
-	turn.Table
+	turn.Table // the table in which servers record that they run
 	NewPoll(clickhouse.Subject) *clickhouse.Poll
 }
 
-// newPoll returns nil for tables that cannot tell what has changed. Such a poll is always due.
+// newPoll returns a poll for a subject, or nil for tables that cannot tell what has changed. A nil poll can be used, and is always due.
 func (s *Server) newPoll(subject clickhouse.Subject) *clickhouse.Poll {
 	if s.shared == nil {
 		return nil

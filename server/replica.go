@@ -15,9 +15,10 @@ import (
 
 // With replicated tables, the server may read from a ClickHouse replica that is behind. That replica may lack a new size, an OOM kill or a
 // hold, so a scale-down could do harm. This file blocks scale-downs until the replica has caught up. It also handles tables that were
-// restored from a backup, which lack rows in the same way.
+// restored from a backup, which lack rows in the same way. In this file, a replica is always a ClickHouse server, and never a pod of a
+// service.
 
-// replicaInterval is how soon the server notices that a replica has caught up. Asking costs no statement.
+// replicaInterval is how soon the server notices that a replica has caught up. The check runs no query.
 const replicaInterval = time.Second
 
 var replicaBehind = recommender.Reason{
@@ -27,7 +28,7 @@ var replicaBehind = recommender.Reason{
 // replicaHold blocks scale-downs from the moment that a replica is behind until the rows that it lacked have been read.
 type replicaHold struct {
 	mu   sync.Mutex // also held while the worker's block is changed
-	lags int        // how often a lag has been noticed; 0 without a hold
+	lags int        // how often a lag has been noticed since the block began; 0 without a block
 }
 
 // watchReplica makes sure that scale-downs are blocked before anything is read from a replica that is behind.
@@ -46,12 +47,12 @@ func (s *Server) holdForReplica(lag error) {
 	defer s.replica.mu.Unlock()
 	s.replica.lags++
 	if s.replica.lags > 1 {
-		return
+		return // Scale-downs are blocked already.
 	}
 	s.blockScaleDowns(replicaBehind)
 	s.worker.EnforceHolds()
 	if s.ingest != nil {
-		s.ingest.MarkAllUnconfirmed()
+		s.ingest.MarkAllUnconfirmed() // Any stored size may be outdated, so even a raise waits until the size is reported again.
 	}
 }
 
@@ -65,7 +66,8 @@ func (s *Server) updateBlock(why recommender.Reason) (changed bool) {
 	return s.blockScaleDowns(why)
 }
 
-// checkReplica ends the hold when the replica has caught up. followFiles then lifts the block, and has every service evaluated.
+// checkReplica resets replicaHold when the replica has caught up and its late rows have been read. followFiles, the loop that updates the
+// block every second, then lifts the block and has every service evaluated.
 func (s *Server) checkReplica(ctx context.Context) {
 	s.replica.mu.Lock()
 	lags := s.replica.lags
@@ -77,7 +79,7 @@ func (s *Server) checkReplica(ctx context.Context) {
 	if lags == 0 {
 		return
 	}
-	if !s.ready.Load() { // The hold stays, because the state may be loading from what was read before.
+	if !s.ready.Load() { // The block stays, because the server may be loading rows that it read during the lag.
 		s.SetProblem("replica", nil)
 		return
 	}
@@ -87,7 +89,7 @@ func (s *Server) checkReplica(ctx context.Context) {
 	}
 	s.replica.mu.Lock()
 	defer s.replica.mu.Unlock()
-	if s.replica.lags == lags {
+	if s.replica.lags == lags { // Otherwise the replica fell behind again during the read.
 		s.replica.lags = 0
 		s.SetProblem("replica", nil)
 		if s.ingest != nil {
@@ -109,14 +111,16 @@ func (s *Server) noticeRestore(ctx context.Context, saved []model.Record) (time.
 	return restored, err
 }
 
-// wasSavedSince reports whether a revision is from a time or later. One from a clock that was ahead may be older than it says.
+// wasSavedSince reports whether a recommendation was saved at t or later. A revision is the time of saving in Unix microseconds. Revisions
+// in the future do not count, because their clock was wrong and they may be older than t.
 func wasSavedSince(saved []model.Record, t time.Time) bool {
 	return slices.ContainsFunc(saved, func(r model.Record) bool {
 		return r.Revision >= t.UnixMicro() && !model.IsAhead(time.UnixMicro(r.Revision))
 	})
 }
 
-// markSizesUnconfirmed keeps the services from changing whose newest size the tables may lack when the server begins to lead.
+// markSizesUnconfirmed is called when the server begins to lead. After a restore or during a lag, the tables may lack the newest size of a
+// service. Such a service is not changed until its size is confirmed, as by a new report.
 func (s *Server) markSizesUnconfirmed(services []model.Service, restored time.Time) {
 	if s.ingest == nil {
 		return
@@ -129,15 +133,16 @@ func (s *Server) markSizesUnconfirmed(services []model.Service, restored time.Ti
 	}
 }
 
-// readLateRows reads the holds, pins, sizes and signals again after a replica has caught up. Rows that arrive late keep the time of their
-// insert, so the cursors of the polls may already be past them.
+// readLateRows reads again, after a replica has caught up, the sizes, the signals (such as OOM kills), and what people have set: holds,
+// which stop changes, and pins, which fix a size. Rows that arrive late keep the time of their insert, so the regular reads, which ask only
+// for newer rows, may miss them.
 func (s *Server) readLateRows(ctx context.Context) error {
 	if s.overrides != nil {
 		if err := s.refreshOverrides(ctx); err != nil {
 			return err
 		}
 	}
-	epoch := s.state.Epoch()
+	epoch := s.state.Epoch() // This keeps noteServices from overwriting what a later read has found.
 	services, err := s.tables.Services(ctx, time.Time{})
 	if err != nil {
 		return err
@@ -152,6 +157,7 @@ func (s *Server) readLateRows(ctx context.Context) error {
 	s.noteServices(ctx, epoch, services)
 	s.worker.EnforceHolds() // This also restarts the running evaluations, which may have read too early.
 	for _, signal := range signals {
+		// Enqueue the signals that no evaluation has seen, except for shortages of CPU (surges).
 		if !signal.Surge && !s.state.HasSeen(signal.Service, signal.Time) {
 			s.worker.Enqueue(queue.Signal, signal.Service)
 		}

@@ -47,7 +47,7 @@ var (
 // rivals is what the server knows about other servers on its tables. Only takeTurn changes it once the state is loaded.
 type rivals struct {
 	turn    *turn.Turn // nil if the tables cannot tell
-	claims  int        // of the turn, when the scale-downs of others were last counted
+	claims  int        // turn.Claims() when the scale-downs of others were last counted
 	counted time.Time  // the brake has all scale-downs that others have published before this time
 
 	aloneUntil atomic.Pointer[time.Time]          // no other server scales down before this time
@@ -72,7 +72,8 @@ func (s *Server) isSoleLeader() bool {
 	return s.leaseHeld() && until != nil && time.Now().Before(*until)
 }
 
-// prepareTurn gives the server the name by which others know it.
+// prepareTurn gives the server the name by which others know it. s.shared is nil for tables that no other process can use, which need no
+// turn.
 func (s *Server) prepareTurn(address net.Addr) {
 	if s.shared == nil {
 		return
@@ -80,6 +81,7 @@ func (s *Server) prepareTurn(address net.Addr) {
 	host, _ := os.Hostname() // The address alone will do.
 	table, lease := turn.Table(s.shared), ""
 	if s.elector != nil {
+		// The fence wraps the table of servers, and ends this server's lead when it sees the row of a newer leader.
 		table, lease = s.fence, s.config.Lease
 	}
 	s.rivals.turn = turn.New(table, s.newPoll(clickhouse.SubjectServers), fmt.Sprintf("%s on the host %q", address, host), lease)
@@ -132,24 +134,25 @@ func (s *Server) takeTurn(ctx context.Context) error {
 		r.counted = began
 		r.aloneUntil.Store(new(began.Add(turn.Validity)))
 		s.SetProblem("second server", nil)
-		if r.block.Swap(nil) != nil { // followFiles then lifts the block, and has every service evaluated.
+		if r.block.Swap(nil) != nil { // Within a second, followFiles lifts the block and has every service evaluated.
 			s.log.Info("no other server uses the tables, so this one scales down")
 		}
 	case hasRival:
-		r.counted = time.Time{}
+		r.counted = time.Time{} // The next claim then counts the rival's scale-downs of the whole othersLookback.
 		s.holdForRival(rivalRuns, fmt.Errorf("this server scales nothing down, because the server at %s uses the same tables, and both would allow "+
 			"the full number of --brake: stop one of them, or run both with --leader-elect and the same Lease", rival))
-	default: // The last server has probably crashed, which is no problem of this one.
+	default: // The last server has probably crashed. Its turn will expire, so the status shows no problem.
 		s.holdForRival(rivalMayRun, nil)
 	}
 	return nil
 }
 
-// catchUpWithOthers counts the scale-downs that other servers have published against this server's brake, after each claim of the turn.
+// catchUpWithOthers counts the scale-downs that other servers have published against this server's brake. It does so once after each claim
+// of the turn, because another server may have had the turn before.
 //
-// With leader election, it also has every service evaluated again. A leader has to claim the turn again if its row was lost, or was marked
-// inactive by a server that had been paused just before it began to lead. That row is what tells the other server to stop, so the other
-// server may have accepted requests meanwhile that this one has not seen.
+// With leader election, it also has every service evaluated again. A leader's row in the table of servers is what tells an older leader to
+// stop. If the leader had to claim the turn again, that row was lost, or was marked inactive by a server that had been paused just before
+// it began to lead. Without the row, that other server may have accepted requests that this one has not seen.
 func (s *Server) catchUpWithOthers(ctx context.Context) error {
 	r := &s.rivals
 	if r.claims == r.turn.Claims() {

@@ -30,15 +30,16 @@ import (
 	"github.com/tidemark-project/tidemark/server/tokens"
 )
 
-// maxMessageBytes holds 10,000 requests of a batch.
+// maxMessageBytes limits the size of a request. It has room for a batch of 10,000 items.
 const maxMessageBytes = 16 << 20
 
 // Run serves until the context ends, or until another server leads.
 func (s *Server) Run(ctx context.Context) error {
 	if s.database != nil {
-		s.watchReplica() // The tables need not be open before this.
+		s.watchReplica() // This blocks scale-downs while a ClickHouse replica lags. It is not in New, as the tables need not be open then.
 	}
 	defer s.queue.ShutDown()
+	// stopping ends only after this server has stopped leading, so calls are answered until then.
 	stopping, stopStreams := context.WithCancel(context.Background())
 	defer stopStreams()
 	serving, forwarding := s.tls.transportCredentials()
@@ -76,11 +77,11 @@ func (s *Server) Run(ctx context.Context) error {
 			stopStreams()
 		}()
 		s.log.Info("listening", "address", listener.Addr().String())
-		s.prepareTurn(listener.Addr())
+		s.prepareTurn(listener.Addr()) // Servers on the same tables know each other by this address.
 		if s.elector == nil {
 			return s.lead(ctx)
 		}
-		s.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING) // it forwards
+		s.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING) // A follower is ready too, as it forwards calls.
 		return s.elector.Run(ctx, s.lead)
 	})
 	return group.Wait()
@@ -93,7 +94,7 @@ func serve(ctx context.Context, server *grpc.Server, listener net.Listener) erro
 		defer forced.Stop()
 		server.GracefulStop()
 	})
-	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) { // stopped before it has begun
+	if err := server.Serve(listener); !errors.Is(err, grpc.ErrServerStopped) { // That error means that the stop came before Serve.
 		return err
 	}
 	return nil
@@ -139,7 +140,7 @@ func (s *Server) grpcServers(
 			),
 		)
 	}
-	authorize := serverauth.As("", tokens.Operator)
+	authorize := serverauth.As("", tokens.Operator) // Without --tokens, every caller may do everything.
 	if s.callers != nil {
 		authorize = serverauth.ByToken(s.callers)
 	}
@@ -153,6 +154,7 @@ func (s *Server) grpcServers(
 	return public, web, local, nil
 }
 
+// register adds all gRPC services to each server. A service for which the tables lack the methods answers with Unimplemented.
 func (s *Server) register(servers ...*grpc.Server) {
 	runs := &api.Runs{Table: s.tables, LeaseHeld: s.leaseHeld}
 	var ingest tidemarkv1.IngestServiceServer = tidemarkv1.UnimplementedIngestServiceServer{}

@@ -36,26 +36,26 @@ import (
 // stopGrace is how long calls and evaluations may go on when the server stops.
 const stopGrace = 10 * time.Second
 
-// Server answers calls and, if it leads, evaluates.
+// Server answers calls. If it is the leader, it also evaluates services, which means that it computes their recommendations.
 type Server struct {
 	config   Config
 	tables   Tables
-	database database     // nil for tables of another kind
-	shared   sharedTables // nil likewise
+	database database     // tables again if they are in ClickHouse, and else nil
+	shared   sharedTables // tables again if other processes may write to them, and else nil
 	log      *slog.Logger
 	registry *prometheus.Registry
 
-	queue         *queue.Queue
-	state         *state.State
+	queue         *queue.Queue // the services that wait for an evaluation
+	state         *state.State // the latest recommendation of each service
 	worker        *worker.Worker
-	agents        *coverage.Agents // nil with Config.WithoutAgents
+	agents        *coverage.Agents // which services have an agent to apply changes; nil with Config.WithoutAgents
 	policies      atomic.Pointer[policy.Set]
-	policyFile    atomic.Pointer[[]byte] // their source; nil without --policy
-	written, held *policy.Set            // the file's policies without and with the hold of --hold-file; only followFiles changes them
+	policyFile    atomic.Pointer[[]byte] // the content of the policy file; nil without --policy
+	written, held *policy.Set            // the file's policies, and a copy that stops all changes; only followFiles sets them
 	callers       *tokens.Callers        // nil if everybody may call
 	tls           *tlsFiles              // nil without TLS
 	elector       *leader.Elector        // nil if there is one server only
-	fence         *fence                 // nil likewise
+	fence         *fence                 // finds out whether this leader was replaced; nil without an elector
 	local         *bufconn.Listener      // for DialLocal
 	health        *health.Server
 	calls         *api.Recommendations
@@ -63,16 +63,16 @@ type Server struct {
 	history       *history.Service     // nil without a database
 	overview      *overview.Service    // nil likewise
 	pools         *pools.Service       // nil likewise
-	overrides     *overrideapi.Service // nil if the tables keep no holds and pins
-	components    ingest.Components
-	ready         atomic.Bool // the state is loaded
+	overrides     *overrideapi.Service // sizes that people have frozen or set; nil if the tables cannot store them
+	components    ingest.Components    // the latest report of each source and agent
+	ready         atomic.Bool          // the state is loaded
 	start         time.Time
-	ledSince      time.Time // when the state was loaded, and every service enqueued
-	problems      problems
-	damage        damage
-	replica       replicaHold
-	burst         burst
-	rivals        rivals
+	ledSince      time.Time   // when the state was loaded, and every service enqueued
+	problems      problems    // what the status shows
+	damage        damage      // broken parts of ClickHouse's tables
+	replica       replicaHold // whether a ClickHouse replica lags
+	burst         burst       // frees memory after large batches
+	rivals        rivals      // other servers on the same tables
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string
@@ -137,6 +137,7 @@ func New(config Config, tables Tables, log *slog.Logger) (*Server, error) {
 		Queue: s.queue, State: s.state, Read: tables.Histories, Policies: s.policies.Load, Metrics: worker.NewMetrics(s.registry), Log: log,
 		BatchSize: int(config.BatchSize), IsSoleLeader: s.isSoleLeader,
 	}
+	// From here on, each feature is switched on only if the tables have the methods that it needs.
 	s.worker.MemoryPeaks, _ = tables.(evaluation.MemoryPeaks)
 	s.calls = &api.Recommendations{
 		Queue: s.queue, State: s.state, Worker: s.worker, History: tables, SaveSizes: tables.SaveSizes, Log: log,

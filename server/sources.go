@@ -16,7 +16,7 @@ import (
 
 // The server relies on sources to ask for two kinds of evaluations. `tidemark source cron` asks for the sweep, which is the regular
 // evaluation of all services. `tidemark source clickhouse` asks when a signal, such as an OOM kill, is written directly to the tables. This
-// file tells a person when one of them is missing.
+// file tells a person when one of them is missing. A source is a program that feeds the server with data or requests.
 
 const (
 	// sweepWait is how long it may be until a source asks for the next regular evaluation.
@@ -35,6 +35,7 @@ func (s *Server) checkSources(ctx context.Context) {
 
 // checkSweeps returns an error if nobody asks for regular evaluations any more, and no schedule is due later.
 func (s *Server) checkSweeps(ctx context.Context) error {
+	// Before the first sweep, count from when this server began to lead.
 	latest := *cmp.Or(s.calls.LastSweep.Load(), &s.ledSince) // Both have a monotonic reading, so no change of the clock affects them.
 	if time.Since(latest) < sweepWait || s.state.Len() == 0 {
 		return nil
@@ -43,9 +44,11 @@ func (s *Server) checkSweeps(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// A schedule may be rarer than sweepWait. Each recorded run says when its schedule is due next (its next slot). All is well if that
+	// time is still to come, or has passed less than sweepWait ago.
 	for _, run := range runs {
 		if model.IsAhead(run.GetReportTime().AsTime()) {
-			continue
+			continue // The clock that dated this run was wrong.
 		}
 		if next := run.GetNextSlotTime(); next != nil && time.Since(next.AsTime()) < sweepWait {
 			return nil
@@ -58,7 +61,8 @@ func (s *Server) checkSweeps(ctx context.Context) error {
 // checkFirstSweep returns an error if there is no sign of a source of regular evaluations, which checkSweeps would say only after an hour.
 func (s *Server) checkFirstSweep() error {
 	if s.ingest == nil || s.state.Len() == 0 {
-		// Without ingest, sources cannot report that they run. One that waits for its first sweep would then count as missing.
+		// Without IngestService, sources cannot report that they run, so one that waits for its first sweep would count as missing.
+		// Without services, there is nothing to evaluate.
 		return nil
 	}
 	if s.calls.LastSweep.Load() != nil || s.hasSource("source cron") {

@@ -26,9 +26,12 @@ import (
 
 // This file collects what `tidemark status` shows. A problem is a reason not to trust the recommendations, such as usage that has stopped
 // arriving. A warning needs a person soon. Both are kept by subject, such as "policy", so that each check replaces or clears its own text.
+//
+// A tenant is the first part of a service's name, as in "shop/web", and a token may be limited to some tenants. Components are the running
+// sources, which report usage and sizes, and the agents, which apply recommendations.
 
 const (
-	// longWait is how long a signal may wait for its evaluation.
+	// longWait is how long a signal, such as an OOM kill, may wait for its evaluation before that is a problem.
 	longWait = 30 * time.Second
 	// firstUsageWait is how long a source may take until its first samples have become usage.
 	firstUsageWait = 5 * time.Minute
@@ -37,9 +40,9 @@ const (
 // problems holds the server's own problems and warnings, by subject.
 type problems struct {
 	mu       sync.Mutex
-	texts    map[string]string
-	warnings map[string]string // unless their subject has a problem
-	usage    time.Time         // of the newest row
+	texts    map[string]string // the problems
+	warnings map[string]string // only for subjects that have no problem
+	usage    time.Time         // the time of the newest row of usage
 	input    []string          // warnings about input that is skipped or matches nothing
 }
 
@@ -80,7 +83,8 @@ func (s *Server) SetWarning(subject string, err error) {
 	}
 }
 
-// followHealth checks the health until the context ends. Usage also goes stale while no table changes.
+// followHealth checks the health until the context ends. It queries ClickHouse only if the usage has changed, but judges the last result at
+// every interval, because usage also goes stale while no table changes.
 func (s *Server) followHealth(ctx context.Context) {
 	poll := s.newPoll(clickhouse.SubjectUsage)
 	var latest model.Health
@@ -101,19 +105,19 @@ func (s *Server) followHealth(ctx context.Context) {
 // checkHealth asks ClickHouse how fresh its usage is. It notices an outage also while no service is evaluated.
 func (s *Server) checkHealth(ctx context.Context, read func(context.Context) (model.Health, error)) {
 	var health model.Health
-	var denied error // evaluations may go on although this query fails
+	var queryErr error // a failure that is no outage, and so must not make the evaluations wait
 	err := s.worker.RetryOutages(ctx, func() (err error) {
 		health, err = read(ctx)
 		if !errors.Is(err, clickhouse.ErrUnavailable) && ctx.Err() == nil {
-			denied, err = err, nil
+			queryErr, err = err, nil
 		}
 		return err
 	})
 	if err != nil {
 		return
 	}
-	if denied != nil {
-		s.SetProblem("usage", fmt.Errorf("it is unknown how fresh usage is: %w", denied))
+	if queryErr != nil {
+		s.SetProblem("usage", fmt.Errorf("it is unknown how fresh usage is: %w", queryErr))
 		return
 	}
 	s.problems.mu.Lock()
@@ -131,7 +135,7 @@ func (s *Server) usageProblem(health model.Health) error {
 		return nil
 	case health.UsageTime.IsZero():
 		return errors.New("there is no usage yet: it comes from `tidemark source kubernetes`, `tidemark source prometheus`, or samples of your own")
-	case time.Since(health.UsageTime) > clickhouse.StaleAfter && s.state.Len() > 0: // services come after their history
+	case time.Since(health.UsageTime) > clickhouse.StaleAfter && s.state.Len() > 0: // An import writes old usage before its services.
 		return fmt.Errorf("no usage has arrived since %s: `tidemark schema check` says why", health.UsageTime.UTC().Format("2 Jan 15:04 UTC"))
 	default:
 		return nil
@@ -151,7 +155,7 @@ func (s *Server) readComponents(ctx context.Context) bool {
 	return err == nil
 }
 
-// recheckAlerts enqueues the services whose alert can end without any signal, so that the alert does not stay until the next sweep. Those
+// recheckAlerts enqueues the services whose alert can end without any signal, so that the alert does not stay for long. Those
 // are services that are being killed, crash, thrash or lack CPU, and those that wait for another service to be deleted.
 func (s *Server) recheckAlerts(context.Context) {
 	for _, alert := range s.state.Alerts() {
@@ -183,7 +187,7 @@ func (s *Server) followInput(ctx context.Context) {
 func (s *Server) checkInput(ctx context.Context, skipped []string) {
 	warnings := slices.Concat(skipped, s.checkOptionalTables(ctx))
 	for _, name := range s.policies.Load().LabelNames() {
-		isUsed := s.state.HasLabel(name) || s.state.HasLabel(labelname.ViaPrometheus(name))
+		isUsed := s.state.HasLabel(name) || s.state.HasLabel(labelname.ViaPrometheus(name)) // Prometheus spells labels differently.
 		if s.state.Len() > 0 && !isUsed {
 			warnings = append(warnings, fmt.Sprintf(
 				"a policy selects by the label %q, which no service has: check its spelling, and kube-state-metrics' --metric-labels-allowlist", name))

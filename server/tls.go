@@ -25,7 +25,7 @@ type tlsFiles struct {
 	clientCAs   *secretfile.Renewable[*x509.CertPool] // nil without --tls-client-ca
 
 	mu                sync.Mutex
-	current, previous *tls.Certificate
+	current, previous *tls.Certificate // the latest certificate, and the one that it replaced
 }
 
 // loadTLSFiles returns nil if the server has no certificate.
@@ -73,7 +73,8 @@ func (f *tlsFiles) certificates() (current, previous *tls.Certificate) {
 	return f.current, f.previous
 }
 
-// check returns an error if one of the files is invalid, or if the certificate expires soon.
+// check reports whether the files are valid, and returns a problem for the status. A certificate that expires soon is valid, but is a
+// problem.
 func (f *tlsFiles) check() (areValid bool, problem error) {
 	if f == nil {
 		return true, nil
@@ -86,7 +87,7 @@ func (f *tlsFiles) check() (areValid bool, problem error) {
 		return false, fmt.Errorf("%w; the last valid version stays in force", err)
 	}
 	leaf := certificate.Leaf
-	soon := min(leaf.NotAfter.Sub(leaf.NotBefore)/10, 14*24*time.Hour) // some live for a day only
+	soon := min(leaf.NotAfter.Sub(leaf.NotBefore)/10, 14*24*time.Hour) // Some certificates are valid for only a day.
 	if time.Until(leaf.NotAfter) < soon {
 		return true, fmt.Errorf("renew the certificate %s: clients refuse it after %s", f.config.TLSCert, leaf.NotAfter.UTC().Format("2 Jan 15:04 UTC"))
 	}
@@ -113,7 +114,7 @@ func (f *tlsFiles) verifyClient(state tls.ConnectionState) error {
 	return err
 }
 
-// servingCredentials accept TLS, and plain text where [sniff.AllowsPlainText] does.
+// servingCredentials accept TLS. They may also accept plain text on a connection that crosses no network, as from kubectl port-forward.
 type servingCredentials struct {
 	credentials.TransportCredentials
 	config *tls.Config
@@ -153,6 +154,7 @@ func (p peerCredentials) ClientHandshake(ctx context.Context, name string, conn 
 			roots.AddCert(certificate)
 		}
 	}
+	// The leader is dialed by its own address, such as a pod's IP, which the shared certificate need not name.
 	if names := current.Leaf.DNSNames; len(names) > 0 {
 		name = names[0]
 	}

@@ -30,12 +30,12 @@ func (l *Limits) Set(r Resource, amount int64) {
 func (l Limits) Scaled(from, to Size) Limits {
 	for _, r := range []Resource{CPU, Memory} {
 		switch limit, before, after := l.Get(r), from.Get(r), to.Get(r); {
-		case limit == 0 || after == 0 || after == before:
+		case limit == 0 || after == 0 || after == before: // The limit stays.
 		case before == 0:
 			l.Set(r, max(limit, after))
 		default:
 			scaled := math.Ceil(float64(after) * (float64(limit) / float64(before)))
-			l.Set(r, int64(min(scaled, float64(MaxMemoryBytes))))
+			l.Set(r, int64(min(scaled, float64(MaxMemoryBytes)))) // This prevents an overflow. Set applies the maximum of CPU.
 		}
 	}
 	return l

@@ -28,11 +28,11 @@ var (
 // quantityKind is what differs between a CPU and a memory quantity.
 type quantityKind struct {
 	name    string
-	example string
-	scale   resource.Scale
-	unit    string
-	limit   int64
-	shown   string
+	example string         // of valid input, for errors
+	scale   resource.Scale // of the smallest unit
+	unit    string         // the smallest unit, in words
+	limit   int64          // the largest valid amount
+	shown   string         // limit, as errors show it
 }
 
 var (
@@ -62,8 +62,7 @@ func ParseMemory(text string) (int64, error) {
 	return bytes, err
 }
 
-// parse turns text into a whole number of the kind's smallest unit. The quantity type keeps the number and its scale
-// apart; reading the number alone would take "1" for one millicore.
+// parse turns text into a whole number of the kind's smallest unit: millicores or bytes.
 func (k quantityKind) parse(text string) (int64, error) {
 	parsed, err := quantity.Parse(text)
 	if errors.Is(err, quantity.ErrTooLong) {
@@ -84,6 +83,7 @@ func (k quantityKind) parse(text string) (int64, error) {
 	}
 
 	amount := parsed.ScaledValue(k.scale)
+	// ScaledValue rounds up, so a result that differs from the input shows a fraction of the smallest unit.
 	if resource.NewScaledQuantity(amount, k.scale).Cmp(parsed) != 0 {
 		return 0, k.fail(text, ErrTooFine, "write a multiple of "+k.unit+k.suffixHint(text))
 	}

@@ -13,7 +13,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Rule gives a service the CPU that was enough most of the time, or throughout the last hour if that is more, with some headroom.
+// Rule gives a service the CPU that was enough most of the time, or throughout the last hour if that is more, with some headroom. It reads
+// usage in slots, which are intervals of ten minutes. Noise is how much the usage varies from one slot to the next.
 //
 // It does not raise a request merely to restore the full headroom. A request stays as long as it covers the usage without CPUHeadroom, and
 // with half of the headroom for noise.
@@ -26,22 +27,24 @@ type Rule struct {
 	// A fixed headroom would be wasted on a steady service, and too little for a noisy one.
 	NoiseHeadroom float64
 
-	Memory Memory
+	Memory Memory // how memory is sized
 }
 
-// Balanced returns the rule of the default profile. Live falls back to it where CPU cannot follow the load.
+// Balanced returns the rule of the default profile. The rule Live, whose CPU request follows the load, falls back to this one where that is
+// not possible.
 func Balanced(memory Memory) Rule {
 	return Rule{CPUPercentile: 0.97, CPUWindow: recommender.Window, NoiseHeadroom: 1.5, Memory: memory}
 }
 
-// Traits tells the recommender how long used memory is kept.
+// Traits tells the recommender how long a peak of memory counts, and whether it may let the CPU request follow the load.
 func (r Rule) Traits() recommender.Traits {
 	traits := r.Memory.traits()
 	traits.MayFollowLoad = r.NoiseHeadroom > 0
 	return traits
 }
 
-// Need implements recommender.Rule.
+// Need implements recommender.Rule. The recommender decides for each service whether its CPU request follows the load. If so, only the last
+// hour of CPU usage counts.
 func (r Rule) Need(h *recommender.History) recommender.Need {
 	if h.FollowsLoad() {
 		return Live{CPUWindow: time.Hour, CPUHeadroom: LiveHeadroom, Memory: r.Memory}.Need(h)
@@ -55,7 +58,7 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 const (
 	slotsPerHour = int(time.Hour / recommender.SlotLength)
 
-	usualPercentile = 0.9
+	usualPercentile = 0.9  // the usual load is this percentile of the usage
 	leastHeadroom   = 0.04 // above the usual load of a service without any noise
 	mostHeadroom    = 0.5  // the most headroom that noise may lead to
 
@@ -63,6 +66,8 @@ const (
 	roomyHeadroom = 0.2
 )
 
+// needCPU sets the CPU in need, and records a sentence for each step, which explains the result to the user: the measured usage, the fixed
+// headroom, the headroom for noise, and last whether the current request is still enough. A need of 0 means that it is unknown.
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	use := h.CPU(h.Now.Add(-r.CPUWindow))
 	if len(use) == 0 {
@@ -71,17 +76,17 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	}
 	// The last hour counts with its lowest slot, and not with its mean. A burst would raise the mean, but it is over before a resize could
 	// help, and comes back after the next scale-down.
-	var lasting int64
+	var lastHourMin int64
 	if len(use) >= slotsPerHour {
-		lasting = slices.Min(use[len(use)-slotsPerHour:])
+		lastHourMin = slices.Min(use[len(use)-slotsPerHour:])
 	}
-	noise := noiseOf(use) // Percentile changes the order.
+	noise := noiseOf(use) // This comes first, because Percentile reorders the values.
 	used := recommender.Percentile(use, r.CPUPercentile)
 	why := fmt.Sprintf("%.4g %% of the time in the last %s it used at most %s", 100*r.CPUPercentile, h.DescribeWindow(r.CPUWindow), recommender.Cores(used))
-	if lasting > used {
-		used, why = lasting, "throughout the last hour it used at least "+recommender.Cores(lasting)
+	if lastHourMin > used {
+		used, why = lastHourMin, "throughout the last hour it used at least "+recommender.Cores(lastHourMin)
 	}
-	if used == 0 && h.Pods.LowPriority { // A placeholder really uses none.
+	if used == 0 && h.Pods.LowPriority { // Placeholder pods, which only reserve room on nodes, really use none.
 		need.Set(size.CPU, 0, "it uses no CPU, which gives nothing to size it by")
 		return
 	}
@@ -96,9 +101,9 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	if r.CPUHeadroom > 0 {
 		addHeadroom(need, size.CPU, r.CPUHeadroom)
 	}
-	enough := used
+	enough := used // the smallest current request that is not raised
 	if r.NoiseHeadroom > 0 {
-		usual := max(lasting, recommender.Percentile(use, min(usualPercentile, r.CPUPercentile)))
+		usual := max(lastHourMin, recommender.Percentile(use, min(usualPercentile, r.CPUPercentile)))
 		headroom := withNoise(leastHeadroom, r.NoiseHeadroom*noise)
 		enough = max(enough, recommender.WithHeadroom(usual, headroom/2))
 		if amount := recommender.WithHeadroom(usual, headroom); amount > need.Size.CPUMillis {

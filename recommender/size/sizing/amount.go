@@ -7,7 +7,7 @@ package sizing
 import "math"
 
 // Amount is the request and the limit of one resource, in millicores or bytes. In a container, 0 means that it has none or that it is
-// unknown. In a target, 0 means that it stays as it is.
+// unknown. In a target, 0 means that it stays as it is. A target is the amount that Tidemark wants a container to have.
 type Amount struct{ Request, Limit int64 }
 
 // Exceeds reports whether the request or the limit is higher than that of another amount.
@@ -45,19 +45,19 @@ func (a Amount) Resized(target Amount) Amount {
 	if target.Request == 0 || target.Request == a.Request {
 		return a
 	}
-	gets := Amount{Request: target.Request, Limit: a.Limit}
+	resized := Amount{Request: target.Request, Limit: a.Limit}
 	switch {
-	case a.Limit == 0:
-	case target.Limit >= target.Request:
+	case a.Limit == 0: // The container stays without a limit.
+	case target.Limit >= target.Request: // The target has a limit.
 		if target.Limit > a.Limit || target.Request < a.Request {
-			gets.Limit = target.Limit
+			resized.Limit = target.Limit
 		}
-	case a.Request == 0:
-		gets.Limit = max(a.Limit, target.Request)
+	case a.Request == 0: // There is no ratio to keep, so the limit only has to cover the request.
+		resized.Limit = max(a.Limit, target.Request)
 	default:
-		gets.Limit = int64(math.Ceil(float64(target.Request) * (float64(a.Limit) / float64(a.Request))))
+		resized.Limit = int64(math.Ceil(float64(target.Request) * (float64(a.Limit) / float64(a.Request))))
 	}
-	return gets
+	return resized
 }
 
 // MovedTo is like Resized, but the limit may move without the request.

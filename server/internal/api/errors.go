@@ -84,7 +84,7 @@ func toStatus(ctx context.Context, err error, log *slog.Logger) error {
 			": check its name with `tidemark list`, or report its size with WriteSizes or in the table service_allocations")
 	case errors.Is(err, queue.ErrShutDown):
 		return Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_NOT_READY, err.Error())
-	case clickhouse.IsOutage(err): // also one that shows by a timeout
+	case clickhouse.IsOutage(err): // This comes before the context's errors, because an outage may show as a timeout.
 		return Error(codes.Unavailable, tidemarkv1.ErrorReason_ERROR_REASON_DATABASE_UNAVAILABLE, "waiting for ClickHouse: "+err.Error())
 	case errors.Is(err, clickhouse.ErrQuery):
 		return Error(codes.Internal, tidemarkv1.ErrorReason_ERROR_REASON_INTERNAL, err.Error())
@@ -99,7 +99,8 @@ func toStatus(ctx context.Context, err error, log *slog.Logger) error {
 	}
 }
 
-// withReason adds the reason to errors of the validator, and to those of a connection to the leader.
+// withReason adds an ErrorReason to the gRPC errors that come without one: those of the interceptor that validates requests, and those of
+// the connection over which calls are forwarded to the leader.
 func withReason(s *status.Status) error {
 	for _, detail := range s.Details() {
 		if violations, ok := detail.(*validate.Violations); ok && len(violations.GetViolations()) > 0 {

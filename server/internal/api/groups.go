@@ -17,22 +17,25 @@ import (
 // is a further set of a service's replicas, with a size from a template in the policy. It is stored as a service of its own.
 func (r *Recommendations) saveGroups(ctx context.Context, request *tidemarkv1.ReportScalingRequest, latest *tidemarkv1.Recommendation) error {
 	var rows []storage.Service
-	for name, has := range request.GetGroups() {
+	for name, reported := range request.GetGroups() {
 		i := slices.IndexFunc(latest.GetGroups(), func(g *tidemarkv1.Group) bool { return g.GetName() == name })
 		// The group's template was removed from the policy, and a source has already reported that the group is gone.
-		if i < 0 && has.GetReplicas() == 0 {
+		if i < 0 && reported.GetReplicas() == 0 {
 			continue
 		}
 		if i < 0 {
 			return FieldError("groups", fmt.Sprintf("%s has no group %.80q: write a name from its recommendation", latest.GetService(), name))
 		}
-		if err := ingest.CheckSize(has, nil); err != nil {
+		if err := ingest.CheckSize(reported, nil); err != nil {
 			return FieldError("groups", name+": "+err.Error())
 		}
 		group := latest.GetGroups()[i]
 		row := storage.Service{Name: group.GetService(), Labels: map[string]string{labelname.Group: name}}
-		if has.GetReplicas() > 0 {
-			row.Size = ingest.FillSize(model.SizeFromAPI(has), ingest.FillSize(model.SizeFromAPI(group.GetTarget()), model.SizeFromAPI(group.GetCurrent())))
+		if reported.GetReplicas() > 0 {
+			// An amount that the agent has left out is taken from the group's target, or else from its current size. Without replicas, the
+			// size stays zero, which stores the group as deleted.
+			expected := ingest.FillSize(model.SizeFromAPI(group.GetTarget()), model.SizeFromAPI(group.GetCurrent()))
+			row.Size = ingest.FillSize(model.SizeFromAPI(reported), expected)
 		}
 		rows = append(rows, row)
 	}

@@ -32,7 +32,8 @@ func (p *Policy) GetPolicy(context.Context, *tidemarkv1.GetPolicyRequest) (*tide
 	return response, nil
 }
 
-// GetServicePolicy returns the settings that apply to one service. They include no selectors, which may name other tenants.
+// GetServicePolicy returns the settings that apply to one service. It leaves out the selectors of the policies, because they may name the
+// services of other teams, which the caller may not see.
 func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetServicePolicyRequest) (*tidemarkv1.GetServicePolicyResponse, error) {
 	service := request.GetService()
 	if err := scope.FromContext(ctx).Check(service); err != nil {
@@ -42,14 +43,17 @@ func (p *Policy) GetServicePolicy(ctx context.Context, request *tidemarkv1.GetSe
 	if err != nil {
 		return nil, err
 	}
+	// Policies select a DaemonSet's pods in one node pool ("shop/logs@batch") by the name of the DaemonSet ("shop/logs"), and a
+	// sidecar ("shop/web:proxy") by the name of its main container's service ("shop/web").
 	set, service := p.Policies(), model.WholeService(service, r.GetLabels())
-	found, values := evaluation.PolicyFor(set, r.GetService(), r.GetWorkload(), r.GetLabels()), set.ExplainMain(service, r.GetWorkload().GetContainer(), r.GetLabels())
+	found := evaluation.PolicyFor(set, r.GetService(), r.GetWorkload(), r.GetLabels())
+	values := set.ExplainMain(service, r.GetWorkload().GetContainer(), r.GetLabels())
 	if main, isSidecar := model.MainService(service, r.GetWorkload()); isSidecar {
 		values = set.ExplainSidecar(main, r.GetWorkload().GetContainer(), r.GetLabels())
 	}
 	response := &tidemarkv1.GetServicePolicyResponse{Name: found.Name, Profile: policy.ProfileOf(found.Rule), Profiles: whatif.Profiles()}
 	response.TeamSettings = teamSettings(set, r)
-	if set.Hold {
+	if set.Hold { // All changes are stopped.
 		response.Settings = append(response.Settings, &tidemarkv1.PolicySetting{Name: "hold", Value: "true"})
 	}
 	response.Settings = append(response.Settings, SettingsToAPI(values)...)
@@ -81,7 +85,8 @@ var teamOutcomes = map[policy.TeamOutcome]tidemarkv1.TeamSettingOutcome{
 	policy.TeamInvalid:    tidemarkv1.TeamSettingOutcome_TEAM_SETTING_OUTCOME_INVALID,
 }
 
-// teamSettings returns what the team of a service has set.
+// teamSettings returns the settings that the owners of a service have made with annotations or labels, such as tidemark.dev/min-memory. The
+// outcome of each says whether the policy file has allowed, limited or overruled it.
 func teamSettings(set *policy.Set, r *tidemarkv1.Recommendation) (all []*tidemarkv1.TeamSetting) {
 	service := model.WholeService(r.GetService(), r.GetLabels())
 	settings := set.TeamSettings(service, r.GetWorkload().GetContainer(), r.GetLabels())

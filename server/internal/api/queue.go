@@ -20,6 +20,8 @@ import (
 const (
 	// statusListBytes bounds each of the three long lists of a status.
 	statusListBytes = page.MaxBytes / 3
+	// statusOverrides is how many overrides a status lists. An override is a hold, which stops the changes of a service, or a pin,
+	// which sets its size.
 	statusOverrides = 20
 )
 
@@ -64,6 +66,7 @@ func (q *Queue) GetStatus(ctx context.Context, _ *tidemarkv1.GetStatusRequest) (
 	response := &tidemarkv1.GetStatusResponse{}
 	var status Status
 	var stats queue.Stats
+	// The scope is the set of tenants (the "shop" of "shop/web") to which the caller's token is limited. nil means all tenants.
 	if tenants := scope.FromContext(ctx); tenants == nil {
 		status, stats = q.Status(), q.Queue.Stats()
 		response.Services, response.Watchers, response.Held = int32(q.State.Len()), int32(q.State.Watchers()), q.State.Held()
@@ -117,7 +120,8 @@ func (q *Queue) ListQueueItems(
 	response := &tidemarkv1.ListQueueItemsResponse{}
 	for _, item := range q.Queue.Items() {
 		itemState := itemStates[item.State]
-		if len(request.GetStates()) > 0 && !slices.Contains(request.GetStates(), itemState) || !filter.MatchesName(item.Service) {
+		isWantedState := len(request.GetStates()) == 0 || slices.Contains(request.GetStates(), itemState)
+		if !isWantedState || !filter.MatchesName(item.Service) {
 			continue
 		}
 		response.Total++
@@ -126,7 +130,7 @@ func (q *Queue) ListQueueItems(
 		}
 	}
 	response.Items = page.Fit(response.GetItems(), page.MaxBytes)
-	return response, ctx.Err()
+	return response, ctx.Err() // The filter matches nothing once the context has ended, so the list may be incomplete.
 }
 
 func itemToAPI(ctx context.Context, item queue.Item) *tidemarkv1.QueueItem {

@@ -29,6 +29,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
+// In this file, a recommendation has the current size of a service and a target, which is the size that an agent should apply now. Each
+// change of a recommendation gets a higher revision. The caller's scope is the set of tenants, such as the "shop" of "shop/web", to which
+// its token is limited.
+
 const (
 	maxPageSize        = 1000
 	evaluateTimeout    = 30 * time.Second
@@ -60,9 +64,9 @@ type Recommendations struct {
 	AddAgent func(context.Context, *tidemarkv1.WatchRecommendationsRequest) (end func(), err error)
 	// SaveReport, if set, stores the sizes that agents report in place of SaveSizes. An amount of 0 is unchanged.
 	SaveReport func(context.Context, storage.Service, tidemarkv1.ScalingOutcome) error
-	// SaveGroup does the same for the size of a group, which may be new or gone.
+	// SaveGroup does the same for a group, which is a further set of a service's replicas. The group may be new or gone.
 	SaveGroup func(context.Context, storage.Service) error
-	// ListOverrides, if set, adds holds and pins to a preview.
+	// ListOverrides, if set, adds to a preview what people have set: holds, which stop changes, and pins, which fix a size.
 	ListOverrides ListOverrides
 	// ListPools, if set, adds the node pools to the savings.
 	ListPools func(context.Context, *tidemarkv1.ListPoolsRequest) (*tidemarkv1.ListPoolsResponse, error)
@@ -125,7 +129,7 @@ func (r *Recommendations) enqueue(request *tidemarkv1.EnqueueRequest) (tidemarkv
 		return tidemarkv1.EnqueueOutcome_ENQUEUE_OUTCOME_UP_TO_DATE, nil
 	}
 	trigger := triggers[request.GetTrigger()]
-	if trigger == queue.Signal && request.GetSurge() {
+	if trigger == queue.Signal && request.GetSurge() { // a shortage of CPU, which waits behind other signals
 		trigger = queue.Surge
 	}
 	_, merged, err := r.request(request.GetService(), trigger)
@@ -135,6 +139,7 @@ func (r *Recommendations) enqueue(request *tidemarkv1.EnqueueRequest) (tidemarkv
 	return tidemarkv1.EnqueueOutcome_ENQUEUE_OUTCOME_QUEUED, err
 }
 
+// request enqueues a service. It notes the time of periodic requests, so that the status can tell when they have stopped.
 func (r *Recommendations) request(service string, trigger queue.Trigger) (evaluation *queue.Evaluation, merged bool, err error) {
 	if trigger == queue.Periodic {
 		r.LastSweep.Store(new(time.Now()))
@@ -142,7 +147,8 @@ func (r *Recommendations) request(service string, trigger queue.Trigger) (evalua
 	return r.Queue.Enqueue(service, trigger)
 }
 
-// Evaluate queues an evaluation and waits for it, or computes a preview.
+// Evaluate queues an evaluation and waits for it. With preview set, it instead computes and explains a recommendation without publishing
+// it.
 func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.EvaluateRequest) (*tidemarkv1.EvaluateResponse, error) {
 	service := request.GetService()
 	if err := scope.FromContext(ctx).Check(service); err != nil {
@@ -157,6 +163,7 @@ func (r *Recommendations) Evaluate(ctx context.Context, request *tidemarkv1.Eval
 		}
 		response.TeamSettings = teamSettings(r.Worker.Policies(), response.GetRecommendation())
 		published, _ := r.State.Get(service) // nil if there is none yet
+		// What an agent has said about the published target matters only if the preview arrives at the same target.
 		if step := agentStep(published); step != nil && proto.Equal(published.GetTarget(), response.GetRecommendation().GetTarget()) {
 			response.Steps = append(response.Steps, step)
 		}
@@ -195,10 +202,10 @@ func agentStep(r *tidemarkv1.Recommendation) *tidemarkv1.Step {
 	case model.LacksReplicas(r):
 		return &tidemarkv1.Step{Name: "agent", Text: "not all replicas run at this size: " + model.Refusal(r).GetMessage()}
 	case report.GetRevision() != r.GetRevision():
-		return nil
-	case model.AwaitsRelease(r):
+		return nil // The report is about an earlier recommendation.
+	case model.AwaitsRelease(r): // Only new pods get the scale-down.
 		return &tidemarkv1.Step{Name: "agent", Text: report.GetMessage()}
-	case model.Constraint(r) != "":
+	case model.Constraint(r) != "": // Something such as a ResourceQuota is in the way.
 		return &tidemarkv1.Step{Name: "constraint", Text: report.GetMessage()}
 	case model.Refusal(r) != nil:
 		return &tidemarkv1.Step{Name: "agent", Text: "the agent refuses this change: " + model.Refusal(r).GetMessage()}
@@ -240,6 +247,7 @@ func (r *Recommendations) GetRecommendation(
 	if err != nil {
 		return nil, err
 	}
+	// A manifest keeps its size for weeks, so that size leaves out what is only temporary.
 	requests, limits := model.ManifestSize(recommendation)
 	return &tidemarkv1.GetRecommendationResponse{
 		Recommendation: recommendation, Manifest: model.SizeToAPI(requests), ManifestLimits: model.LimitsToAPI(limits),
@@ -254,14 +262,15 @@ func (r *Recommendations) ListRecommendations(
 	if err != nil {
 		return nil, err
 	}
-	const step = 100 // with many labels, a page is full long before its page size
+	// Read in small steps, because with many labels a page reaches its limit of bytes long before its page size.
+	const step = 100
 	response := &tidemarkv1.ListRecommendationsResponse{NextPageToken: request.GetPageToken()}
-	places, room := pageSize(request.GetPageSize()), page.MaxBytes
-	for ; places > 0; places -= step {
-		listed, more := r.State.List(filter, response.GetNextPageToken(), min(places, step))
+	itemsLeft, bytesLeft := pageSize(request.GetPageSize()), page.MaxBytes
+	for ; itemsLeft > 0; itemsLeft -= step {
+		listed, more := r.State.List(filter, response.GetNextPageToken(), min(itemsLeft, step))
 		for _, recommendation := range listed {
-			room -= proto.Size(recommendation)
-			if room < 0 && len(response.GetRecommendations()) > 0 {
+			bytesLeft -= proto.Size(recommendation)
+			if bytesLeft < 0 && len(response.GetRecommendations()) > 0 {
 				return response, ctx.Err()
 			}
 			response.Recommendations = append(response.Recommendations, recommendation)
@@ -289,8 +298,8 @@ func newFilter(ctx context.Context, requested *tidemarkv1.Filter) (*state.Filter
 
 func pageSize(asked int32) int { return int(min(cmp.Or(asked, maxPageSize), maxPageSize)) }
 
-// ReportScaling records what an agent did. A size that was applied is also a row of service_allocations, as if the platform had
-// reported it.
+// ReportScaling records what an agent did. A size that was applied is also stored in the table of sizes, service_allocations, as if
+// the platform had reported it.
 func (r *Recommendations) ReportScaling(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest,
 ) (*tidemarkv1.ReportScalingResponse, error) {
@@ -334,7 +343,7 @@ func (r *Recommendations) ReportScaling(
 	if isUrgent && failedWithScaleDown {
 		trigger := queue.Surge
 		if addsMemory {
-			trigger = queue.Manual
+			trigger = queue.Manual // A lack of memory goes ahead of a surge, which is a shortage of CPU.
 		}
 		_, _, err = r.Queue.Enqueue(request.GetService(), trigger)
 	}
@@ -350,16 +359,16 @@ func isFollowUp(request *tidemarkv1.ReportScalingRequest, r *tidemarkv1.Recommen
 	case model.Differs(r.GetCurrent(), request.GetSize()), len(request.GetGroups()) > 0, request.GetMovedReplica() != "":
 		return false // Something has changed.
 	case request.GetConstraint() != "":
-		return false // During a cool-down, agents repeat the constraint that cut the previous change short.
+		return false // While they wait between changes, agents repeat what cut the last one short, such as a ResourceQuota.
 	case request.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_FAILED:
 		return false // The status names failed attempts in its own way.
 	case request.GetOutcome() == applied && !last.GetFollowUp():
 		return false // No earlier follow-up has said that replicas lack the size.
 	case request.GetRevision() == r.GetRevision() && !model.HasChange(r) && !model.ChangesGroups(r):
-		return true
+		return true // The recommendation asks for no change.
 	case request.GetRevision() != last.GetRevision(), request.GetAgent() != last.GetAgent():
 		return false // This is the agent's first report on a change.
-	default:
+	default: // The same agent reports on the same revision again. That is a follow-up if the change was already finished.
 		return last.GetOutcome() == applied || last.GetFollowUp()
 	}
 }
@@ -368,21 +377,24 @@ func isFollowUp(request *tidemarkv1.ReportScalingRequest, r *tidemarkv1.Recommen
 func (r *Recommendations) saveSize(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest, recommendation *tidemarkv1.Recommendation,
 ) error {
-	had, applied := model.SizeFromAPI(recommendation.GetCurrent()), model.SizeFromAPI(request.GetSize())
+	current, applied := model.SizeFromAPI(recommendation.GetCurrent()), model.SizeFromAPI(request.GetSize())
 	limits := request.GetLimits()
+	// A report without a size means that the agent has applied the target. Take only the amounts that the target changes, and leave the
+	// others 0, which means unchanged.
 	if request.GetSize() == nil && request.GetRevision() == recommendation.GetRevision() {
+		// The target moves only the CPU limit, so the limits are all that there is to store.
 		if model.CPULimitChange(recommendation) != 0 && !model.Differs(recommendation.GetCurrent(), recommendation.GetTarget()) {
 			limits = cmp.Or(limits, recommendation.GetTargetLimits())
 		}
 		target := model.SizeFromAPI(recommendation.GetTarget())
 		for _, resource := range size.Resources {
-			if target.Get(resource) != had.Get(resource) {
+			if target.Get(resource) != current.Get(resource) {
 				applied.Set(resource, target.Get(resource))
 			}
 		}
 	}
 	keepsLimits := limits == nil || proto.Equal(limits, recommendation.GetCurrentLimits())
-	if keepsLimits && ingest.FillSize(applied, had) == had {
+	if keepsLimits && ingest.FillSize(applied, current) == current {
 		return nil
 	}
 	reported := storage.Service{Name: request.GetService(), Size: applied, Limits: model.LimitsFromAPI(limits)}

@@ -22,6 +22,9 @@ import (
 // A source such as `tidemark source cron` asks for evaluations on a schedule. In this file, a slot is a time at which a schedule is due,
 // and a run is the work for one slot. Several sources may run the same schedule, so the server decides between them: the first source to
 // report a slot owns its run. If that source stops reporting, the run is lost, and another source may take it over.
+//
+// A caller's token may be limited to some tenants. Schedules are stored under their name plus those tenants (Qualify), so that tenants
+// cannot overwrite each other's runs. Reveal returns the caller's name for a stored one, and whether the caller may see it.
 
 const (
 	// lostAfter is how long the source of a run may be silent before the run is lost.
@@ -79,7 +82,7 @@ func (r *Runs) ListRuns(ctx context.Context, request *tidemarkv1.ListRunsRequest
 			runs = append(runs, run)
 		}
 	}
-	slices.SortStableFunc(runs, func(a, b *tidemarkv1.Run) int { // the table does not know which ones are lost
+	slices.SortStableFunc(runs, func(a, b *tidemarkv1.Run) int { // Sort again, as the table takes lost runs for running.
 		switch {
 		case isRunning(a) && !isRunning(b):
 			return -1
@@ -103,6 +106,7 @@ func (r *Runs) read(ctx context.Context, tenants *scope.Scope, request *tidemark
 		}
 		query = lister.LatestRuns
 	}
+	// A requested name may be a stored name already, or the caller's own name for a schedule. Look for both.
 	names := slices.Clone(requested)
 	for _, name := range requested {
 		names = append(names, tenants.Qualify(name))
@@ -147,6 +151,7 @@ func isDatedInFuture(run *tidemarkv1.Run) bool {
 	return model.IsAhead(run.GetReportTime().AsTime()) && !isUnderWay
 }
 
+// lastReportTimeout is how long the server tries to store the report of a failed run, even after its caller has gone.
 const lastReportTimeout = 10 * time.Second
 
 // ReportRun claims a slot, records the progress of its run, or passes the run to another source.
@@ -192,11 +197,11 @@ func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRe
 	}
 	for _, run := range stored {
 		if isDatedInFuture(run) && sameSlot(run, report) {
-			report.Revision = run.GetRevision() // The report takes its place.
+			report.Revision = run.GetRevision() // The report gets the next revision, and so replaces that run.
 		}
 	}
 	known := slices.DeleteFunc(stored, isDatedInFuture)
-	if request.GetNextSlotOnly() {
+	if request.GetNextSlotOnly() { // The schedule was suspended or resumed.
 		return r.setNextSlot(ctx, known, report)
 	}
 	isClaim := !slices.ContainsFunc(known, func(run *tidemarkv1.Run) bool { return sameRun(run, report) })
@@ -213,7 +218,7 @@ func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRe
 	}
 	for _, run := range changed {
 		run.Revision++
-		if run.GetState() != tidemarkv1.RunState_RUN_STATE_LOST {
+		if run.GetState() != tidemarkv1.RunState_RUN_STATE_LOST { // A lost run keeps the time at which its source last reported.
 			run.ReportTime = timestamppb.Now()
 		}
 	}
@@ -227,7 +232,7 @@ func (r *Runs) recordLocked(ctx context.Context, request *tidemarkv1.ReportRunRe
 func (r *Runs) setNextSlot(ctx context.Context, known []*tidemarkv1.Run, report *tidemarkv1.Run) (*tidemarkv1.Run, error) {
 	i := slices.IndexFunc(known, func(run *tidemarkv1.Run) bool { return sameSlot(run, report) })
 	if i < 0 {
-		return report, nil // It has expired.
+		return report, nil // The table no longer has the run.
 	}
 	known[i].NextSlotTime = report.GetNextSlotTime()
 	known[i].Revision++
@@ -246,7 +251,7 @@ func (r *Runs) takeOverLocked(known []*tidemarkv1.Run, report *tidemarkv1.Run) (
 	case sameRun(run, report): // the call is repeated, or the source never heard that the run is its own
 	case !isLost(run):
 		return nil, nil
-	case run.GetSource() == "":
+	case run.GetSource() == "": // The source has handed the run over.
 		run.Message = "resumed after its source was stopped"
 	case r.available.IsZero() || time.Since(r.available) < takeoverGrace:
 		return nil, nil
@@ -277,7 +282,8 @@ func checkSlotTime(field string, slot *timestamppb.Timestamp) error {
 	return nil
 }
 
-// applyReport returns the answer to a report, and the runs that it changes.
+// applyReport returns the answer to a report, and the runs that it changes. The report either updates the source's own run, or claims a
+// slot and starts a run, or records slots that the source has left out. One row can stand for several such slots, up to its LastSlotTime.
 func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
 	report := request.GetRun()
 	// newest stays nil if the schedule has no run yet. Its getters then return zero values.
@@ -330,7 +336,7 @@ func updateRun(run *tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answe
 	report := request.GetRun()
 	run.State, run.Message = report.GetState(), report.GetMessage()
 	run.Completions, run.Succeeded, run.Failed = report.GetCompletions(), report.GetSucceeded(), report.GetFailed()
-	if request.GetHandOver() {
+	if request.GetHandOver() { // The source is stopping. A running run without a source can be taken over at once.
 		run.State, run.Source = tidemarkv1.RunState_RUN_STATE_RUNNING, ""
 	}
 	applyDeadline(run)
@@ -344,7 +350,8 @@ func applyDeadline(run *tidemarkv1.Run) {
 	}
 }
 
-// applyConcurrencyPolicy reports whether a new run may start, and ends those that must not go on beside it.
+// applyConcurrencyPolicy reports whether a new run may start, and ends those that must not go on beside it. The policies are those of a
+// CronJob. A lost run ends too, unless the source says that it takes over lost runs, in which case the run counts as under way.
 func applyConcurrencyPolicy(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (allowed bool, ended []*tidemarkv1.Run) {
 	policy := request.GetConcurrencyPolicy()
 	keepLost := request.GetKeepLostRuns() && policy != tidemarkv1.ConcurrencyPolicy_CONCURRENCY_POLICY_REPLACE

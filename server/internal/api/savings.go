@@ -21,9 +21,10 @@ import (
 
 // History is what ClickHouse knows of the past of services.
 type History interface {
-	// Peaks returns the highest usage of a replica of each service since the given time. No names select all services.
+	// Peaks returns the highest usage of a replica of each service since the given time. With no names, it covers all services.
 	Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error)
-	// PastRecommendations returns those since the given time and the one before, oldest first. No names select all services.
+	// PastRecommendations returns the recommendations since the given time, and the last one before it, oldest first. With no names, it
+	// returns those of all services.
 	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]storage.Past, error)
 }
 
@@ -35,10 +36,12 @@ func (r *Recommendations) GetSavings(
 	if err != nil {
 		return nil, err
 	}
-	period := recommender.Window // as explanations do
+	period := recommender.Window // the 8 days that recommendations look back
 	if request.GetPeriod() != nil {
 		period = request.GetPeriod().AsDuration()
 	}
+	// A DaemonSet may be split into one service for each node pool. Count those services, and drop the one for the whole DaemonSet, or its
+	// pods would count twice.
 	filter.AddNodePools()
 	recommendations, _ := r.State.List(filter, "", math.MaxInt)
 	recommendations = slices.DeleteFunc(recommendations, func(r *tidemarkv1.Recommendation) bool { return model.IsSplit(r.GetLabels()) })
@@ -65,7 +68,8 @@ func (r *Recommendations) GetSavings(
 }
 
 // poolsOfCaller returns the node pools, or nil if the caller may not see them. A failure becomes a note in the response, because the
-// savings of the services are useful without the pools.
+// savings of the services are useful without the pools. Pools are shared by all tenants, so a token that is limited to some tenants (a
+// scope) may not see them.
 func (r *Recommendations) poolsOfCaller(ctx context.Context) *tidemarkv1.ListPoolsResponse {
 	if r.ListPools == nil || scope.FromContext(ctx) != nil {
 		return nil
@@ -88,6 +92,7 @@ func addTo(total *tidemarkv1.TotalSavings, s *tidemarkv1.ServiceSavings) {
 	totals, peak := savings.TotalsOf(s), model.SizeFromAPI(s.GetPeak())
 	peak.Replicas = int64(s.GetCurrent().GetReplicas())
 	add(total.GetCurrent(), totals.Current.ToAPI())
+	// NewTotals multiplies a current and a recommended size by the replicas. Only one size is needed here, so the peak stands for both.
 	add(total.GetPeak(), savings.NewTotals(peak, peak, s.GetMeanReplicas()).Current.ToAPI())
 	add(total.GetRecommended(), totals.Recommended.ToAPI())
 	add(total.GetPast().GetSaved(), s.GetPast().GetSaved())
@@ -96,7 +101,8 @@ func addTo(total *tidemarkv1.TotalSavings, s *tidemarkv1.ServiceSavings) {
 	total.Past.Delay = addDurations(total.GetPast().GetDelay(), s.GetPast().GetDelay())
 }
 
-// provisionalTotal sums the recommended sizes, with the provisional ones in their place. It returns nil if there are none.
+// provisionalTotal sums the recommended sizes, but takes the provisional size where a service has one. That is an estimate for a service
+// that cannot be scaled down yet, such as a new one. It returns nil if no service has one.
 func provisionalTotal(services []*tidemarkv1.ServiceSavings) *tidemarkv1.Resources {
 	if !slices.ContainsFunc(services, func(s *tidemarkv1.ServiceSavings) bool { return s.GetProvisional() != nil }) {
 		return nil
@@ -120,7 +126,7 @@ func reservedTotal(recommendations []*tidemarkv1.Recommendation) *tidemarkv1.Res
 	return sum.ToAPI()
 }
 
-// addDurations avoids time.Duration, which overflows at 292 years: 26 hours for each of 100,000 services.
+// addDurations adds without time.Duration, which overflows at 292 years. 100,000 services with a delay of 26 hours each would reach that.
 func addDurations(a, b *durationpb.Duration) *durationpb.Duration {
 	const maxSeconds = 315_576_000_000 // of a valid Duration: 10,000 years
 	nanos := a.GetNanos() + b.GetNanos()

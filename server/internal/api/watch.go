@@ -16,6 +16,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
+// A watch streams recommendations to a client, usually an agent that applies their targets. The client's scope is the set of tenants, such
+// as the "shop" of "shop/web", to which its token is limited. The ID of the scope is empty for a token without such a limit.
+
 const (
 	maxWatchers       = 10_000
 	maxScopedWatchers = 1000 // so that one tenant cannot lock the others out
@@ -50,13 +53,15 @@ func (r *Recommendations) WatchRecommendations(
 		defer end()
 	}
 
+	// A resume token has the form POSITION@SCOPE. The callback below appends the scope.
 	token, issuedTo, _ := strings.Cut(request.GetResumeToken(), "@")
 	if issuedTo != scopeID {
-		// The prefix makes the token's position invalid. The state can still see from its end whether the last server had unsaved changes.
+		// The prefix makes the position invalid, which leads to a new snapshot. The token is not simply dropped, because its end tells the
+		// state whether the client has seen changes that the last server never saved.
 		token = "foreign " + token
 	}
 	return r.State.Watch(ctx, filter, token, func(event *tidemarkv1.WatchRecommendationsResponse) error {
-		if err := ctx.Err(); err != nil { // the filter may have skipped services
+		if err := ctx.Err(); err != nil { // Once the context has ended, the filter matches nothing, so the event may be wrong.
 			return err
 		}
 		if synced := event.GetSynced(); synced != nil && scopeID != "" {
@@ -75,26 +80,28 @@ func (r *Recommendations) WatchRecommendations(
 // If only the cluster is in question, a watcher whose token has just the service's tenant still sees the workload. Whoever gave that token
 // to the agent has thereby said that the tenant runs in that cluster.
 func withinScope(watcher *scope.Scope, r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
-	if where := r.GetLabels()[model.LabelOutOfScope]; where == "" || where == model.OtherCluster && len(watcher.Tenants()) == 1 {
+	outOfScope := r.GetLabels()[model.LabelOutOfScope] // The server sets this label when it stores the source's report.
+	if outOfScope == "" || (outOfScope == model.OtherCluster && len(watcher.Tenants()) == 1) {
 		return r
 	}
 	return model.HideWorkload(r)
 }
 
-// safeFor returns a recommendation, which may be nil, without the changes that a client would apply in a harmful way. A script
-// that writes each target into a pod template, for example, would roll its pods for every step of a surge.
+// safeFor returns a recommendation, which may be nil, without the changes that a client would apply in a harmful way. The client's request
+// says what it can do. For example, temporary CPU is added in steps while load surges, and is taken back soon after. A script that writes
+// each target into a pod template would roll its pods for every step.
 func safeFor(client *tidemarkv1.WatchRecommendationsRequest, r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if client.GetHeedsNeedsRestart() || client.GetOnlyObserves() {
-		return r
+		return r // The client knows which changes need a restart, or applies none.
 	}
 	if r.GetWorkload() != nil && !client.GetAppliesTemporaryCpu() {
-		r = model.Lasting(r)
+		r = model.Lasting(r) // This removes the temporary CPU.
 	}
 	if r.GetNeedsRestart() {
 		r = withoutRestart(r)
 	}
 	if !client.GetResizesInPlace() {
-		r = model.ForWholeWindow(r)
+		r = model.ForWholeWindow(r) // The memory then covers the peak of many days, and not only of the last one.
 	}
 	return r
 }
@@ -108,7 +115,7 @@ func withoutRestart(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	}
 	r = proto.CloneOf(r)
 	// The policy may couple CPU with memory, so a scale-down of CPU is dropped together with that of memory. The coupling does not apply
-	// while the service has temporary CPU.
+	// while the service has temporary CPU. LastingCpu, the CPU without the temporary part, is set only then.
 	keepsCPU := r.GetTarget().GetCpuMillis() <= current.GetCpuMillis() && r.GetLastingCpu() == nil && model.CPULimitChange(r) == 0
 	if keepsCPU {
 		r.Target.CpuMillis, r.TargetLimits = current.GetCpuMillis(), proto.CloneOf(r.GetCurrentLimits())

@@ -28,14 +28,17 @@ type right struct {
 	scopes scopes
 }
 
+// scopes says whether a method may be called with a token that is limited to some tenants. A tenant is the first part of a service's name,
+// as in "shop/web", and the tenants of a token are its scope.
 type scopes int
 
 const (
 	unscopedOnly scopes = iota // tokens with tenants are refused
-	anyScope                   // the handler applies scope.FromContext, or has no data of tenants
+	anyScope                   // the handler itself hides other tenants, or has no data of tenants
 )
 
-// rights lists who may call what. A method that is missing may be called by nobody. Health needs no token.
+// rights lists who may call what. A method that is missing may be called by nobody. Health needs no token. A source reports usage and
+// sizes, an agent applies recommendations, and an operator is a person who may change anything. tokens.Roles stands for all roles.
 var rights = map[string]right{
 	tidemarkv1.RecommendationService_Enqueue_FullMethodName:              {[]tokens.Role{tokens.Source, tokens.Operator}, anyScope},
 	tidemarkv1.RecommendationService_BatchEnqueue_FullMethodName:         {[]tokens.Role{tokens.Source, tokens.Operator}, anyScope},
@@ -140,6 +143,7 @@ func As(name string, role tokens.Role) auth.AuthFunc {
 	}
 }
 
+// authorize checks the caller's rights for the method of the call, and returns a context with the caller and its scope.
 func authorize(ctx context.Context, who tokens.Caller) (context.Context, error) {
 	method, _ := grpc.Method(ctx)
 	switch right := rights[method]; {
@@ -175,7 +179,8 @@ func pinScope(ctx context.Context, current *scope.Scope) (context.Context, error
 	return ctx, nil
 }
 
-// CheckStreams is the interceptor that asks whether a stream is allowed, and again before each message: it may outlive its token.
+// CheckStreams is the interceptor that authorizes a stream at its start, and again before each message that the server sends. A stream may
+// stay open after its token was revoked.
 func CheckStreams(authorize auth.AuthFunc) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 		ctx, err := authorize(stream.Context())

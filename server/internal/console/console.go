@@ -32,7 +32,8 @@ type file struct {
 	etag           string
 }
 
-// files are compressed once, at the first request. Reading and writing memory cannot fail.
+// files returns the embedded files by path. It compresses them once, at the first request. It ignores errors, because it reads and writes
+// only memory.
 var files = sync.OnceValue(func() map[string]file {
 	byName := map[string]file{}
 	assets, _ := fs.Glob(dist, "dist/assets/*")
@@ -63,7 +64,8 @@ func serveFile(w http.ResponseWriter, r *http.Request) {
 	header.Set("Content-Security-Policy", contentSecurityPolicy)
 	header.Set("X-Content-Type-Options", "nosniff")
 	header.Set("Referrer-Policy", "same-origin")
-	// File names are the same in every version, so that during a rollout any server has them.
+	// File names are the same in every version, so that during a rollout any server has them. A browser must therefore check the ETag
+	// before it uses a cached file.
 	header.Set("Cache-Control", "no-cache")
 	header.Set("ETag", file.etag)
 	header.Set("Vary", "Accept-Encoding")

@@ -43,21 +43,23 @@ type Agents struct {
 	mu         sync.Mutex
 	watches    map[[sha256.Size]byte]*watch // by their scope, filter and coverage
 	departed   []*watch                     // those that resized in place, and have ended within outageTime
-	began      time.Time                    // of the first review
+	began      time.Time                    // when Review was first called, which is when this server began to lead
 	isComplete bool                         // all agents have had the time to connect
-	reviewed   int64                        // the newest revision that Review has compared with the present watches
+	reviewed   int64                        // the newest revision that Review has checked; 0 after the watches have changed
 }
 
 // watch stands for all streams that have the same tenants, filter, coverage and abilities.
 type watch struct {
 	filter     *state.Filter
-	tenants    *scope.Scope
-	coverage   *tidemarkv1.Coverage
-	namespaces []string // sorted
-	streams    int      // that are open
-	ended      time.Time
+	tenants    *scope.Scope         // whose services the agent's token may see
+	coverage   *tidemarkv1.Coverage // the cluster and the namespaces in which the agent applies targets
+	namespaces []string             // sorted
+	streams    int                  // that are open
+	ended      time.Time            // when a stream last ended
 
-	sizesNewPods, resizesInPlace, sizesPools bool // as the Kubernetes agent does
+	// What the agent can do: give a size to new pods alone, change the memory of running pods, and give the pods of a DaemonSet a
+	// different size in each node pool.
+	sizesNewPods, resizesInPlace, sizesPools bool
 }
 
 // New returns a set without agents for the services of a state.
@@ -77,7 +79,8 @@ func (a *Agents) Add(ctx context.Context, request *tidemarkv1.WatchRecommendatio
 		return nil, err
 	}
 	coverage := cmp.Or(request.GetCoverage(), &tidemarkv1.Coverage{AllNamespaces: true})
-	// A client that only heeds needs_restart may do so by restarting the replicas.
+	// A client that heeds needs_restart may simply restart the replicas. By the API's contract, only one that also applies temporary CPU,
+	// and so resizes in place, gives a size to new pods alone.
 	sizesNewPods := request.GetHeedsNeedsRestart() && request.GetAppliesTemporaryCpu()
 	key := sha256.Sum256(fmt.Appendf(nil, "%s\n%s\n%s\n%t %t", tenants.ID(), selection, coverage, sizesNewPods, request.GetResizesInPlace()))
 
@@ -103,7 +106,7 @@ func (a *Agents) Add(ctx context.Context, request *tidemarkv1.WatchRecommendatio
 
 // coversNamespace reports whether the watch works where a service runs.
 func (w *watch) coversNamespace(r *tidemarkv1.Recommendation) bool {
-	namespace := cmp.Or(r.GetWorkload().GetNamespace(), model.Tenant(r.GetService()))
+	namespace := cmp.Or(r.GetWorkload().GetNamespace(), model.Tenant(r.GetService())) // the "shop" of "shop/web"
 	if !w.tenants.Contains(r.GetService()) || !model.MayApply(r, w.coverage.GetCluster(), namespace) {
 		return false
 	}
@@ -136,7 +139,7 @@ func (a *Agents) whyUnwatched(r *tidemarkv1.Recommendation, wasUnserved bool) st
 	if !a.isComplete && !wasUnserved {
 		return ""
 	}
-	isLeftOut := false
+	isLeftOut := false // an agent works in the namespace, but its filter excludes the service
 	for _, w := range a.watches {
 		if !w.coversNamespace(r) {
 			continue
@@ -198,6 +201,7 @@ func (a *Agents) SizesPools(r *tidemarkv1.Recommendation) (byPool, asWhole bool)
 			byPool, asWhole = byPool || w.sizesPools, true
 		}
 	}
+	// Answer that the other service sizes the pods: the whole if r is a pool, and the pools if r is the whole.
 	if !a.isComplete && wasElsewhere && !byPool {
 		return !isPool, isPool
 	}
@@ -214,13 +218,15 @@ func (a *Agents) Review() (outdated []string) {
 	}
 	reviewed := a.beginReview(newest)
 	for _, one := range all {
-		// The watches have changed: see SizesNewPods and SizesPools.
+		// After the watches have changed, SizesNewPods and SizesPools may answer differently. That affects the services whose scale-down
+		// needs a restart, and the DaemonSets that are split by node pool.
 		mayFindAgent := reviewed == 0 && (one.HasReason(reason.NeedsRestart) || one.IsPool || one.IsSplit)
-		if mayFindAgent || (one.Revision > reviewed && one.HasReason(reason.NoAgent) != a.lacksAgent(one)) {
+		isUnchecked := one.Revision > reviewed
+		if mayFindAgent || (isUnchecked && one.HasReason(reason.NoAgent) != a.lacksAgent(one)) {
 			outdated = append(outdated, one.Service)
 		}
 	}
-	slices.Sort(outdated) // Neighbours are read faster.
+	slices.Sort(outdated) // ClickHouse reads services with adjacent names faster.
 	return outdated
 }
 
@@ -249,7 +255,8 @@ func (a *Agents) beginReview(newest int64) (reviewed int64) {
 	return reviewed
 }
 
-// lacksAgent reports whether a service has a change, also one that waits for the brake, and nobody to apply it.
+// lacksAgent reports whether a service has a change and nobody to apply it. A scale-down that waits for the brake, the hourly limit on
+// scale-downs, counts as a change.
 func (a *Agents) lacksAgent(one *summary.Summary) bool {
 	if one.Change == 0 && !one.HasReason(reason.Brake) {
 		return false

@@ -30,7 +30,7 @@ const (
 type jsonAPI struct {
 	backend grpc.ClientConnInterface
 	mux     *runtime.ServeMux
-	queries map[string]protoreflect.MethodDescriptor
+	queries map[string]protoreflect.MethodDescriptor // the RPCs that take their fields from the URL, by "METHOD pattern"
 }
 
 func newAPI(ctx context.Context, conn grpc.ClientConnInterface) (*jsonAPI, error) {
@@ -40,6 +40,7 @@ func newAPI(ctx context.Context, conn grpc.ClientConnInterface) (*jsonAPI, error
 	}
 	conn = earlyErrorConn{conn}
 	a := &jsonAPI{backend: conn, queries: queries}
+	// No other header passes between HTTP and gRPC, so that a caller cannot set the server's internal metadata.
 	none := func(string) (string, bool) { return "", false }
 	a.mux = runtime.NewServeMux(
 		runtime.WithMarshalerOption(runtime.MIMEWildcard, &codec{}),
@@ -85,7 +86,8 @@ func (a *jsonAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// The mux would copy these to the metadata, whatever the header matcher says.
 	r.Header.Del("X-Forwarded-For")
 	r.Header.Del("X-Forwarded-Host")
-	// Without this, the mux takes the end of the service name "a/:watch" for a verb.
+	// grpc-gateway takes a trailing ":watch" in a path for a custom verb. Escape the colon after a slash, so that a service named
+	// "a/:watch" can still be addressed.
 	r.URL.RawPath = strings.ReplaceAll((&url.URL{Path: r.URL.Path}).EscapedPath(), "/:", "/%3A")
 	controller := http.NewResponseController(w)
 	_ = controller.SetWriteDeadline(time.Time{}) // a call may take as long as its client waits
@@ -100,14 +102,14 @@ func (a *jsonAPI) wrapRoute(next runtime.HandlerFunc) runtime.HandlerFunc {
 		err := checkToken(r)
 		if err == nil && method != nil {
 			err = checkQuery(r, method.Input(), params)
-		} else if err == nil {
+		} else if err == nil { // The route takes its fields from the body.
 			err = a.readBody(r)
 		}
 		switch {
 		case err != nil:
 			writeError(w, err)
 		case method != nil && method.IsStreamingServer():
-			w.Header().Set("X-Accel-Buffering", "no") // for nginx
+			w.Header().Set("X-Accel-Buffering", "no") // Otherwise nginx would buffer the stream.
 			next(w, r, params)
 		default:
 			gzhttp.GzipHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { next(w, r, params) }))(w, r)
@@ -185,7 +187,8 @@ func (c earlyErrorConn) NewStream(ctx context.Context, desc *grpc.StreamDesc, me
 
 type earlyErrorStream struct{ grpc.ClientStream }
 
-// Header returns the status of a stream that has ended without a header.
+// Header implements grpc.ClientStream. If the stream has ended without a header, gRPC reveals its error only to RecvMsg, so Header fetches
+// and returns that error.
 func (s earlyErrorStream) Header() (metadata.MD, error) {
 	header, err := s.ClientStream.Header()
 	if header == nil && err == nil {

@@ -37,21 +37,22 @@ type Config struct {
 	Backend     grpc.ClientConnInterface
 	Probes      http.Handler // serves probePaths to everybody, also without TLS
 	Disabled    error        // if set, the response to everything but the probes
-	HasTokens   bool
-	TLS         *tls.Config // optional; must have GetCertificate
-	ListenHost  string
-	ExternalURL *url.URL // optional; from ParseExternalURL
+	HasTokens   bool         // the backend requires a token for each call
+	TLS         *tls.Config  // optional; must have GetCertificate
+	ListenHost  string       // the host in --http-listen, which requests may name in their Host header
+	ExternalURL *url.URL     // optional; from ParseExternalURL
 	Version     string
 	StopGrace   time.Duration // how long requests may go on after the context has ended
 	Log         *slog.Logger
 }
 
+// validPrefix matches a path whose segments need no escaping and do not begin with a dot.
 var validPrefix = regexp.MustCompile(`^(/[\w~@:-][\w.~@:-]*)*$`)
 
 // ParseExternalURL reads --external-url. The result has the origin as browsers write it, and no trailing slash.
 func ParseExternalURL(text string) (*url.URL, error) {
 	parsed, err := url.Parse(text)
-	if err != nil || parsed.Scheme != "http" && parsed.Scheme != "https" || parsed.Hostname() == "" ||
+	if err != nil || (parsed.Scheme != "http" && parsed.Scheme != "https") || parsed.Hostname() == "" ||
 		parsed.User != nil || parsed.RawQuery != "" || parsed.Fragment != "" {
 		return nil, errors.New("--external-url: write a scheme, a host and optionally a path, such as https://ops.example.com/tidemark")
 	}
@@ -119,11 +120,13 @@ func newSite(ctx context.Context, config Config) (s *site, err error) {
 
 // ServeHTTP implements http.Handler.
 func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// A reverse proxy may or may not have removed the path of --external-url.
 	if s.prefix != "" && strings.HasPrefix(r.URL.Path, s.prefix+"/") {
 		r = r.Clone(r.Context())
 		r.URL.Path, r.URL.RawPath = strings.TrimPrefix(r.URL.Path, s.prefix), ""
 	}
 	isAPI := strings.HasPrefix(r.URL.Path, "/v1/")
+	// An API path is never a probe, even if a service name with ".." would make it look like one after cleaning.
 	if !isAPI && slices.Contains(probePaths, path.Clean(r.URL.Path)) {
 		s.Probes.ServeHTTP(w, r)
 		return

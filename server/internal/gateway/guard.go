@@ -16,7 +16,7 @@ import (
 // This file decides which HTTP requests may reach the console and the API. A server without tokens trusts everybody who can reach its port,
 // so it must also refuse requests that a foreign web page sends through a user's browser, or that a proxy passes on from elsewhere.
 
-// checkAccess returns an error if a request may see nothing but the probes.
+// checkAccess returns an error if a request may not reach the console or the API. The metrics and health checks are not subject to it.
 func (s *site) checkAccess(r *http.Request) error {
 	switch {
 	case s.Disabled != nil:
@@ -29,14 +29,15 @@ func (s *site) checkAccess(r *http.Request) error {
 	case !s.isOwnHost(r.Host):
 		return fmt.Errorf("a server without tokens does not answer to the host name %.100q: "+
 			"use localhost or an IP address, or start it with --tokens, or with --external-url set to this address", r.Host)
-	case s.ExternalURL == nil && isLoopback(r) && isProxied(r): // the proxy may be meant for /metrics only
+	case s.ExternalURL == nil && isLoopback(r) && isProxied(r): // A local proxy for /metrics must not expose the API too.
 		return errors.New("a server without tokens does not answer through an unknown proxy: " +
 			"start it with --tokens, or with --external-url if the proxy authenticates its users")
 	}
 	return nil
 }
 
-// needsTLS reports whether a request has to be encrypted.
+// needsTLS reports whether a request has to be encrypted. A connection that crosses no network, as from kubectl port-forward, may be
+// exempt.
 func (s *site) needsTLS(r *http.Request) bool {
 	if s.TLS == nil {
 		return false
@@ -46,8 +47,8 @@ func (s *site) needsTLS(r *http.Request) bool {
 	return !sniff.AllowsPlainText(s.TLS, local, net.TCPAddrFromAddrPort(remote))
 }
 
-// isOwnHost prevents DNS rebinding, in which a foreign page points its own name at this server. It ignores the port, which
-// port forwarding changes.
+// isOwnHost reports whether a Host header names this server. That prevents DNS rebinding, in which a foreign page points its own name at
+// this server. It ignores the port, which port forwarding changes.
 func (s *site) isOwnHost(hostPort string) bool {
 	host := strings.TrimSuffix(strings.ToLower((&url.URL{Host: hostPort}).Hostname()), ".")
 	switch {
@@ -78,7 +79,8 @@ func isProxied(r *http.Request) bool {
 
 // checkOrigin returns an error if a page of another origin has sent the request.
 func (s *site) checkOrigin(r *http.Request) error {
-	// Check lets every GET pass, but a foreign page must not start simulations or hold watches either.
+	// CrossOriginProtection lets every GET pass. But a GET can start a costly simulation or keep a stream open, which a foreign page must
+	// not do either. So check every request as if it were a POST.
 	post := *r
 	post.Method = http.MethodPost
 	if s.origins.Check(&post) != nil {

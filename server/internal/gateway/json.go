@@ -21,7 +21,7 @@ import (
 
 // This file encodes and decodes the JSON of the HTTP API, including its error responses.
 
-// codec writes each message as one line, like `tidemark get -o json`, and reads strictly.
+// codec writes each message as one line, like `tidemark get -o json`. When it reads, it refuses unknown fields and trailing text.
 type codec struct{ runtime.JSONPb }
 
 // Marshal implements runtime.Marshaler.
@@ -31,7 +31,7 @@ func (c *codec) Marshal(message any) ([]byte, error) {
 		return nil, err
 	}
 	var line bytes.Buffer
-	err = json.Compact(&line, encoded) // protojson varies its spaces
+	err = json.Compact(&line, encoded) // protojson adds random spaces on purpose.
 	return append(line.Bytes(), '\n'), err
 }
 
@@ -85,7 +85,7 @@ func writeError(w http.ResponseWriter, err error) {
 		code, err = httpErr.HTTPStatus, httpErr.Err
 	}
 	result := status.Convert(err)
-	if result.Code() == codes.InvalidArgument && len(result.Details()) == 0 { // from a generated handler, without a reason
+	if result.Code() == codes.InvalidArgument && len(result.Details()) == 0 { // grpc-gateway's own errors lack an ErrorReason.
 		result = status.Convert(invalid("%s", result.Message()))
 	}
 	body, err := new(codec).Marshal(result.Proto())

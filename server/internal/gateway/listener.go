@@ -45,6 +45,8 @@ func (l *dualListener) acceptAll() {
 	}
 }
 
+// detectTLS waits for the first byte of a connection, which shows whether it is TLS, and then hands the connection to Accept. Closing the
+// listener ends the wait.
 func (l *dualListener) detectTLS(raw net.Conn) {
 	stop := context.AfterFunc(l.ctx, func() { _ = raw.Close() })
 	_ = raw.SetReadDeadline(time.Now().Add(headerTimeout))

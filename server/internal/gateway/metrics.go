@@ -32,7 +32,7 @@ func (s scrape) gauge(name, help string, labels ...string) *prometheus.GaugeVec 
 }
 
 func (s scrape) serve(w http.ResponseWriter, r *http.Request) {
-	promhttp.HandlerFor(s, promhttp.HandlerOpts{DisableCompression: true}).ServeHTTP(w, r) // The route compresses.
+	promhttp.HandlerFor(s, promhttp.HandlerOpts{DisableCompression: true}).ServeHTTP(w, r) // wrapRoute compresses already.
 }
 
 func (a *jsonAPI) alertMetrics(w http.ResponseWriter, r *http.Request, _ map[string]string) {
@@ -51,6 +51,8 @@ func (a *jsonAPI) alertMetrics(w http.ResponseWriter, r *http.Request, _ map[str
 	metrics.serve(w, r)
 }
 
+// sizeMetrics serves three sizes of each service: the current one, the recommended one, and the target, which is what an agent should apply
+// now. The query string takes the filter of ListRecommendations.
 func (a *jsonAPI) sizeMetrics(w http.ResponseWriter, r *http.Request, _ map[string]string) {
 	request := &tidemarkv1.ListRecommendationsRequest{}
 	if err := runtime.PopulateQueryParameters(request, r.URL.Query(), utilities.NewDoubleArray(nil)); err != nil {

@@ -29,7 +29,8 @@ import (
 
 const (
 	maxBodyBytes = 16 << 20
-	// maxBodyValues bounds the decoded size of a body: an empty item takes three bytes in JSON and over a hundred in memory.
+	// maxBodyValues bounds the decoded size of a body: an empty item takes three bytes in JSON and over a hundred in memory. The values are
+	// estimated by counting commas.
 	maxBodyValues = 500_000
 )
 
@@ -80,8 +81,9 @@ func checkToken(r *http.Request) error {
 	return nil
 }
 
-// readBody replaces the body by a checked copy. It reads nothing from callers without a valid token. The content type is
-// ignored, so that a plain `curl -d` works; checkOrigin keeps foreign forms out.
+// readBody replaces the body by a checked copy. It first lets the backend check the token with GetCaller, so that it reads nothing from
+// callers without a valid one. The content type is ignored, so that a plain `curl -d` works. That lets in no forms of foreign web pages,
+// because the origin has been checked before.
 func (a *jsonAPI) readBody(r *http.Request) error {
 	if _, err := tidemarkv1.NewCallerServiceClient(a.backend).GetCaller(withToken(r), &tidemarkv1.GetCallerRequest{}); err != nil {
 		return err
@@ -104,7 +106,7 @@ func (a *jsonAPI) readBody(r *http.Request) error {
 	case len(body) > maxBodyBytes, bytes.Count(body, []byte(",")) > maxBodyValues:
 		return errTooLarge
 	}
-	body = bytes.TrimPrefix(body, []byte("\uFEFF"))
+	body = bytes.TrimPrefix(body, []byte("\uFEFF")) // a byte order mark
 	if !bytes.HasPrefix(bytes.TrimSpace(body), []byte("{")) {
 		return invalid("the body must be a JSON object in UTF-8, as described in /openapi.json; curl sends a file with --data-binary @FILE")
 	}
@@ -158,6 +160,7 @@ type parameter struct {
 func parameters(message protoreflect.MessageDescriptor) (all []parameter) {
 	for i := range message.Fields().Len() {
 		field := message.Fields().Get(i)
+		// Well-known types, such as a Timestamp, are written as one value.
 		if field.Message() == nil || field.Message().FullName().Parent() == "google.protobuf" {
 			all = append(all, parameter{field.TextName(), field.JSONName(), field})
 			continue
@@ -184,5 +187,5 @@ func checkValue(field protoreflect.FieldDescriptor, value string) error {
 		}
 		names = append(names, string(option.Name()))
 	}
-	return fmt.Errorf("%.100q is not one of %s", value, strings.Join(names[1:], ", "))
+	return fmt.Errorf("%.100q is not one of %s", value, strings.Join(names[1:], ", ")) // The first name is UNSPECIFIED.
 }

@@ -21,10 +21,14 @@ import (
 // This file implements ListChanges, the list of the fleet's latest recommended and applied changes. A service gets a new revision of its
 // recommendation for many small reasons, so the list has only those that are news: a revision that asks for a new change, or for an amount
 // that differs by at least minDrift from the one that was last listed.
+//
+// A revision's number is its time in Unix microseconds. It has three sizes: the current one, the recommended one, and the target, which is
+// what an agent should apply now.
 
 const (
 	defaultChanges, maxChanges = 20, 200
 
+	// feedWindow is how far back the list goes.
 	feedWindow = 24 * time.Hour
 	// maxFeedLength bounds the feed of a fleet with very many tenants.
 	maxFeedLength = 100_000
@@ -91,7 +95,7 @@ func (s *Service) dateByResize(ctx context.Context, applied []*tidemarkv1.PastRe
 
 // Prefetch reads the latest revisions, so that the next call of ListChanges has few to read. It reports whether it could.
 func (s *Service) Prefetch(ctx context.Context) bool {
-	_, err := s.ListChanges(ctx, nil) // that call reports the error
+	_, err := s.ListChanges(ctx, nil) // If the error persists, the next real call returns it.
 	return err == nil
 }
 
@@ -99,7 +103,7 @@ func (f *feed) refresh(ctx context.Context, tables Tables) error {
 	now := time.Now()
 	horizon := now.Add(maxClockSkew).UnixMicro()
 	err := tables.RevisionsAfter(ctx, max(f.cursor, now.Add(-feedWindow).UnixMicro()), func(r clickhouse.Revision) {
-		if r.Number <= horizon { // a wrong row must not move the cursor past all later ones
+		if r.Number <= horizon { // A row from a clock that is far ahead must not move the cursor past all later rows.
 			f.cursor = r.Number
 			f.add(r)
 		}
@@ -128,6 +132,8 @@ func (f *feed) add(r clickhouse.Revision) {
 	}
 }
 
+// isRoutine reports whether the reason codes, which are separated by spaces, say that a request only follows the usage. Such changes are
+// too frequent to list.
 func isRoutine(codes string) bool { return slices.Contains(strings.Fields(codes), reason.Routine) }
 
 // latest returns the visible changes of the last day, the newest first.
@@ -144,13 +150,15 @@ func (l *changeList) latest(visible *scope.Scope, most int) (changes []*tidemark
 	return changes
 }
 
-// add appends a change. From time to time it drops all but a full page for each tenant, so that a busy one displaces no other.
+// add appends a change. Whenever the list has grown by about half, it keeps only the newest maxChanges of each tenant, which is the part of
+// a service's name before the slash. A busy tenant thus cannot displace the changes of others.
 func (l *changeList) add(change clickhouse.Revision) {
 	l.changes = append(l.changes, change)
 	if len(l.changes) <= l.pruned*3/2+1000 {
 		return
 	}
 	counts := map[string]int{}
+	// Go from the newest change to the oldest, and move those that stay to the end of the slice. They begin at first.
 	first, oldest := len(l.changes), change.Number-feedWindow.Microseconds()
 	for _, r := range slices.Backward(l.changes) {
 		tenant := r.Service[:strings.IndexByte(r.Service, '/')+1]
@@ -177,7 +185,9 @@ func (a *announced) applied(r *clickhouse.Revision) (made clickhouse.Revision, o
 	made = clickhouse.Revision{Service: r.Service, Number: r.Number, Current: a.current, Target: a.current, Codes: a.codes}
 	for _, resource := range size.Resources {
 		before, after := a.current.Get(resource), r.Current.Get(resource)
-		if wanted := cmp.Or(a.target.Get(resource), a.recommended.Get(resource)); wanted != 0 && cmp.Compare(after, before) == cmp.Compare(wanted, before) {
+		wanted := cmp.Or(a.target.Get(resource), a.recommended.Get(resource))
+		movedAsWanted := wanted != 0 && cmp.Compare(after, before) == cmp.Compare(wanted, before)
+		if movedAsWanted {
 			made.Target.Set(resource, after)
 		}
 	}
@@ -188,23 +198,23 @@ func (a *announced) applied(r *clickhouse.Revision) (made clickhouse.Revision, o
 // update records the next revision, and reports whether it is news. Each resource is compared by itself, because an autoscaler may change
 // the replicas all the time while the same change of memory is pending.
 func (a *announced) update(r *clickhouse.Revision) (isNews bool) {
-	if r.Recommended == r.Current && r.Target == r.Current {
+	if r.Recommended == r.Current && r.Target == r.Current { // No change is pending.
 		a.unchangedSince = cmp.Or(a.unchangedSince, r.Number)
 	} else if a.unchangedSince != 0 && r.Number-a.unchangedSince > forgetAfter.Microseconds() {
-		*a = announced{}
+		*a = announced{} // A change returns after a long pause, so it is news again.
 	} else {
 		a.unchangedSince = 0
 	}
 	for _, resource := range size.Resources {
 		current := r.Current.Get(resource)
-		if current != a.current.Get(resource) {
+		if current != a.current.Get(resource) { // The resource was resized, so whatever is asked for next is news.
 			a.recommended.Set(resource, 0)
 			a.target.Set(resource, 0)
 		}
-		announce := func(said *size.Size, wanted size.Size) {
-			before, amount := said.Get(resource), wanted.Get(resource)
+		announce := func(listed *size.Size, wanted size.Size) {
+			before, amount := listed.Get(resource), wanted.Get(resource)
 			if amount != 0 && amount != current && math.Abs(float64(amount-before)) >= minDrift*float64(before) {
-				said.Set(resource, amount)
+				listed.Set(resource, amount)
 				isNews = true
 			}
 		}
@@ -213,7 +223,7 @@ func (a *announced) update(r *clickhouse.Revision) (isNews bool) {
 	}
 	a.current = r.Current
 	if a.unchangedSince == 0 {
-		a.codes = unique.Make(r.Codes).Value() // Most services have the same.
+		a.codes = unique.Make(r.Codes).Value() // Most services have the same codes, so share the string.
 	}
 	return isNews
 }

@@ -28,12 +28,15 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// In this file, a record is a stored recommendation, and its revision is its time in Unix microseconds. A signal is an event such as an OOM
+// kill. To thin a list is to drop items until a chart can show it.
+
 const (
 	defaultPoints, minPoints, maxPoints = 600, 12, 2000
 
 	// maxReaders is how many calls of GetHistory read at once. The other connections to ClickHouse are left to evaluations.
 	maxReaders = 2
-	// callTimeout includes the wait for a turn.
+	// callTimeout limits a call, including its wait for other calls to finish.
 	callTimeout = 30 * time.Second
 	// maxClockSkew is how far ahead of this server's clock an event may be dated, and still show as happening now.
 	maxClockSkew = time.Hour
@@ -56,7 +59,7 @@ type Service struct {
 	tidemarkv1.UnsafeHistoryServiceServer
 	tidemarkv1.UnsafeResizeServiceServer
 
-	// ListOverrides, if set, adds the holds and pins that people have set to a history.
+	// ListOverrides, if set, adds to a history the holds, which stop changes, and the pins, which fix a size.
 	ListOverrides api.ListOverrides
 	// Overrides, if set, has the pins, which explain changes that have no stored cause.
 	Overrides *override.Store
@@ -146,7 +149,7 @@ func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistory
 		return nil, err
 	}
 	for _, record := range records {
-		state.Complete(record)
+		state.Complete(record) // Records in older data formats lack some fields.
 	}
 	sizes := response.GetSizes()
 	// A sentence describes the change from the previous size, so add them before thinning drops any sizes.
@@ -175,6 +178,7 @@ func (s *Service) readOverrides(ctx context.Context, q query) []*tidemarkv1.Over
 	}
 	listed, _ := s.ListOverrides(ctx, &tidemarkv1.ListOverridesRequest{Services: q.service, Ended: true}) // The other reads report an outage.
 	overrides := slices.DeleteFunc(listed.GetOverrides(), func(o *tidemarkv1.Override) bool {
+		// An override ends when a person releases it, or else at its end time. SignTime is when the person acted.
 		end := cmp.Or(o.GetReleased().GetSignTime(), o.GetEndTime())
 		if end != nil && end.AsTime().Before(q.start) {
 			return true
@@ -198,6 +202,7 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 	if err != nil {
 		return false, err
 	}
+	// Authors works out who made each change of size. For that it needs the policy, and what AddFacts derives from the labels.
 	model.AddFacts(h)
 	p := evaluation.PolicyFor(s.policies(), q.service, h.Workload, h.Labels)
 	response.Sizes = sizePoints(q, h.Changes, recommender.Authors(p, &h.History))
@@ -216,7 +221,7 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 	}
 	response.Signals = thinSignals(q, signals)
 	for _, signal := range response.GetSignals() {
-		if signal.GetMemoryBytes() > 0 { // name the same limit as the reason does
+		if signal.GetMemoryBytes() > 0 { // Some sources send a wrong amount. Correct it as the recommender does.
 			signal.MemoryBytes = h.MemoryAt(recommender.Signal{Time: signal.GetSignalTime().AsTime(), MemoryBytes: signal.GetMemoryBytes()})
 		}
 		// A stored value of 1 says that the limit is unknown: the source has not named it, and the sizes do not show it either.
@@ -231,6 +236,8 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 // by resource, and may be nil.
 func sizePoints(q query, changes []recommender.Change, authors [][3]recommender.Author) []*tidemarkv1.SizePoint {
 	var points []*tidemarkv1.SizePoint
+	// A size may include temporary CPU, which is added during a surge of load. lasting is the CPU without that part, or nil if there is no
+	// such part. It is taken from the change that last moved the CPU.
 	var cpu recommender.CPU
 	var lasting *tidemarkv1.Cpu
 	for i, change := range changes {
@@ -256,7 +263,8 @@ func sizePoints(q query, changes []recommender.Change, authors [][3]recommender.
 	return points
 }
 
-// settingPoints returns the setting in force at the start of a query, and the newest changes of its value until its end.
+// settingPoints returns the setting in force at the start of a query, and the newest changes of its value until its end. A setting is the
+// memory that a program is configured to use, such as Redis' maxmemory.
 func settingPoints(q query, settings []recommender.Setting) []*tidemarkv1.SettingPoint {
 	settings = slices.CompactFunc(settings, func(a, b recommender.Setting) bool { return a.Bytes == b.Bytes && a.Name == b.Name })
 	var points []*tidemarkv1.SettingPoint
@@ -269,6 +277,8 @@ func settingPoints(q query, settings []recommender.Setting) []*tidemarkv1.Settin
 	return points[max(0, len(points)-q.points):]
 }
 
+// addRecommendationsAndReports adds the recommendations of the period to the response, and the agents' reports on applying them. It leaves
+// out the reports on routine changes, in which a request only follows the usage, unless the agent refused, failed or moved a replica.
 func (s *Service) addRecommendationsAndReports(q query, records []*tidemarkv1.Recommendation, response *tidemarkv1.GetHistoryResponse) (thinned bool) {
 	// The latest one may be older than the retention, or not saved yet.
 	if latest, _ := s.state.Get(q.service); latest.GetRevision() > 0 && latest.GetRevision() <= q.horizon.UnixMicro() {
@@ -279,13 +289,14 @@ func (s *Service) addRecommendationsAndReports(q query, records []*tidemarkv1.Re
 	var reports []*tidemarkv1.ScalingReport
 	isRoutine := map[int64]bool{} // by revision
 	for i, record := range records {
+		// Keep only the last record of each revision, and of those before the period only the one that was in force at its start.
 		if i+1 == len(records) || records[i+1].GetRevision() > max(record.GetRevision(), q.start.UnixMicro()) {
 			all = append(all, toPast(record, q.end))
 		}
 		isRoutine[record.GetRevision()] = model.HasReason(record, reason.Routine)
 		report := model.AsReported(record.GetScalingReport())
 		if report.GetFollowUp() {
-			continue // It is about no change.
+			continue // It says only whether all replicas have the size that the service already had.
 		}
 		if isRoutine[report.GetRevision()] && !model.IsRejection(report.GetOutcome()) && report.GetMovedReplica() == "" {
 			continue

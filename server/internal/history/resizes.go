@@ -23,6 +23,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file implements ListResizes. Services are named tenant/name, such as "shop/web". A caller's token may be limited to some tenants,
+// which are its scope, and the caller sees only their services.
+
 const (
 	defaultResizes, maxResizes = 200, 1000
 	defaultResizePeriod        = time.Hour
@@ -64,7 +67,7 @@ func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResiz
 			response.TotalServices++
 			response.TotalResizes += int32(len(resizes))
 			response.Resizes = append(response.Resizes, resizes...)
-			if len(response.GetResizes()) > 2*most {
+			if len(response.GetResizes()) > 2*most { // Bound the memory, without sorting for each service.
 				response.Resizes = newest(response.GetResizes(), most)
 			}
 		}
@@ -77,8 +80,8 @@ func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResiz
 	return response, nil
 }
 
-// patternFor turns a text without wildcards into the first pattern that matches one of the caller's services. It tries the services of that
-// name, then the tenant of that name, and then the names that contain the text. A text with a slash is tried as a prefix.
+// patternFor turns what a person has typed into a pattern. A pattern or a whole service name stays as it is. For "web", it returns the
+// first of "*/web", "web/*" and "*web*" that matches one of the caller's services. A text with a slash is tried as a prefix.
 func (s *Service) patternFor(tenants *scope.Scope, text string) string {
 	if strings.ContainsAny(text, nameglob.Wildcards) || s.state.Has(text) && tenants.Contains(text) {
 		return text
@@ -104,6 +107,7 @@ func (s *Service) findResized(ctx context.Context, pattern string, since time.Ti
 		return nil, api.FieldError("services", err.Error())
 	}
 	tenants := scope.FromContext(ctx)
+	// If the pattern spells out a tenant that the caller may not see, say that access is denied, and not that nothing matches.
 	if tenant := model.Tenant(pattern); tenant != "" && !strings.ContainsAny(tenant, nameglob.Wildcards) {
 		if err := tenants.Check(pattern); err != nil {
 			return nil, err
@@ -135,13 +139,15 @@ func (s *Service) resizesIn(q query, service string, h *model.History) []*tidema
 	if h == nil || !h.Exists() {
 		return nil
 	}
+	// The tables do not always say who made a change, so Authors works that out as an evaluation would. It needs the same input: what
+	// AddFacts derives from the labels and the workload, the pins (sizes that people have set), and the policy.
 	model.AddFacts(h)
 	h.Pins = s.Overrides.Set().Pins(service, h.Labels, h.Now)
 	p := evaluation.PolicyFor(s.policies(), service, h.Workload, h.Labels)
 	return resizesOf(service, sizePoints(q, h.Changes, recommender.Authors(p, &h.History)))
 }
 
-// resizesOf pairs each point that changes something with the one before it.
+// resizesOf returns a resize for each size of a service that differs from the size before it. points are the sizes, oldest first.
 func resizesOf(service string, points []*tidemarkv1.SizePoint) (resizes []*tidemarkv1.Resize) {
 	for i := 1; i < len(points); i++ {
 		if len(points[i].GetChanges()) > 0 {
@@ -159,7 +165,8 @@ func newest(resizes []*tidemarkv1.Resize, most int) []*tidemarkv1.Resize {
 	return resizes[:min(len(resizes), most)]
 }
 
-// addReasons gives each resize its sentence, and the reasons of the recommendation that it has followed.
+// addReasons adds to each resize a sentence that explains it to a person. If the resize applied a recommendation, it also adds that
+// recommendation's reasons. The revision of a resize names the recommendation, and is 0 if there is none.
 func (s *Service) addReasons(ctx context.Context, resizes []*tidemarkv1.Resize) error {
 	idOf := func(r *tidemarkv1.Resize) clickhouse.RevisionID {
 		return clickhouse.RevisionID{Service: r.GetService(), Number: r.GetAfter().GetRevision()}
@@ -171,9 +178,12 @@ func (s *Service) addReasons(ctx context.Context, resizes []*tidemarkv1.Resize) 
 		}
 	}
 	records, err := s.tables.RecordsOf(ctx, ids)
+	if err != nil {
+		return err
+	}
 	for _, resize := range resizes {
-		followed := records[idOf(resize)]
+		followed := records[idOf(resize)] // nil if there is none, or it is no longer stored
 		resize.Reasons, resize.After.Sentence = followed.GetReasons(), sentence.OfResize(resize.GetBefore(), resize.GetAfter(), followed)
 	}
-	return err
+	return nil
 }

@@ -25,7 +25,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// Simulate compares a policy with the one in force and with what happened. One simulation runs at a time, on one core.
+// Simulate replays the past usage of a service under a requested policy. The response scores three outcomes: that policy (Simulated), the
+// policy in force (Baseline), and what really happened (Actual). One simulation runs at a time, on one core.
 func (s *Service) Simulate(ctx context.Context, request *tidemarkv1.SimulateRequest) (*tidemarkv1.SimulateResponse, error) {
 	if err := scope.FromContext(ctx).Check(request.GetService()); err != nil {
 		return nil, err
@@ -59,11 +60,14 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	if err != nil {
 		return nil, err
 	}
+	// Add what the recommender needs and the tables do not store: how the pods can be resized, and what the service's agent can do.
 	model.AddFacts(h)
 	if s.AddAgentFacts != nil {
 		s.AddAgentFacts(service, h)
 	}
 	window := max(recommender.Window, requested.Traits().MemoryWindow, inForce.Traits().MemoryWindow)
+	// The fork is the point in the past from which the simulated sizes may differ from the real ones, with the usage around it. window is
+	// how far before that point the policies look back.
 	fork, err := whatif.ReadFork(ctx, s.tables, service, h.History, cmp.Or(request.GetPeriod().AsDuration(), recommender.Window), window)
 	if err != nil {
 		return nil, err
@@ -77,6 +81,7 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 		Sizes: thinSizes(q, sizePoints(q, simulated.Track.Changes, nil)), StartTime: timestamppb.New(q.start), EndTime: timestamppb.New(q.end),
 		Simulated: scoreToAPI(simulated), Actual: scoreToAPI(fork.Actual()),
 	}
+	// The first size is the one in force at the start, and may be dated earlier.
 	response.Sizes[0].ChangeTime = response.GetStartTime()
 	if baseline, err := whatif.Simulate(ctx, fork, *inForce); err == nil {
 		response.Baseline = scoreToAPI(baseline)
@@ -86,6 +91,8 @@ func (s *Service) simulate(ctx context.Context, request *tidemarkv1.SimulateRequ
 	return response, nil
 }
 
+// requestedPolicy returns the service's policy in the request's policy file. Without a file, it returns the policy in force, with the
+// requested profile, if any. A profile is a named sizing rule, such as "lean".
 func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inForce recommender.Policy, defaultMode recommender.Mode) (*recommender.Policy, error) {
 	if file, ok := request.GetPolicy().(*tidemarkv1.SimulateRequest_PolicyFile); ok {
 		set, err := api.ParsePolicy("policy_file", []byte(file.PolicyFile), defaultMode)
@@ -102,10 +109,11 @@ func requestedPolicy(request *tidemarkv1.SimulateRequest, h *model.History, inFo
 	return &inForce, nil
 }
 
+// scoreToAPI converts a result, and counts its resizes as the changes of the CPU or memory request.
 func scoreToAPI(result backtest.ServiceResult) *tidemarkv1.Score {
 	var requests []size.Size // without replicas, which an autoscaler may change all the time
 	for _, change := range result.Track.Changes {
-		if change.Size.Replicas > 0 {
+		if change.Size.Replicas > 0 { // Otherwise the service was stopped.
 			change.Size.Replicas = 0
 			requests = append(requests, change.Size)
 		}

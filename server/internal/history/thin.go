@@ -23,32 +23,36 @@ const maxListBytes = page.MaxBytes / 6
 // thin returns at most q.points of the items, which are ordered by time. It keeps the first item and the newest ones. It divides the time
 // between them into intervals, and keeps from each the largest item by each measure. Intervals are aligned to the Unix epoch, so that the
 // next call picks the same items.
+//
+// Half of the budget goes to the first and the newest items, and half to the intervals. If the result takes too many bytes, thin halves the
+// budget and starts over.
 func thin[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, measures ...func(M) int64) []M {
 	kept := items
-	for most := min(q.points, len(items)); len(kept) > q.points || len(page.Fit(kept, maxListBytes)) < len(kept); most /= 2 {
-		intervals := most / 2 / len(measures)
+	for budget := min(q.points, len(items)); len(kept) > q.points || len(page.Fit(kept, maxListBytes)) < len(kept); budget /= 2 {
+		intervals := budget / 2 / len(measures)
 		if intervals < 2 {
-			return items[len(items)-most:]
+			return items[len(items)-budget:] // The budget is too small to divide, so keep only the newest.
 		}
-		seconds := int64(q.end.Sub(q.start)/time.Second)/int64(intervals-1) + 1
-		newest := len(items) - (most/2 - 1)
-		places := []int{0}
+		intervalSeconds := int64(q.end.Sub(q.start)/time.Second)/int64(intervals-1) + 1
+		firstOfNewest := len(items) - (budget/2 - 1)
+		picked := []int{0} // indexes of items
 		for _, measure := range measures {
-			for i := 1; i < newest; i++ {
-				last := &places[len(places)-1]
-				if i == 1 || timeOf(items[i]).GetSeconds()/seconds != timeOf(items[i-1]).GetSeconds()/seconds {
-					places = append(places, i)
+			for i := 1; i < firstOfNewest; i++ {
+				last := &picked[len(picked)-1] // the largest item so far in the interval of items[i-1]
+				beginsInterval := i == 1 || timeOf(items[i]).GetSeconds()/intervalSeconds != timeOf(items[i-1]).GetSeconds()/intervalSeconds
+				if beginsInterval {
+					picked = append(picked, i)
 				} else if measure(items[i]) > measure(items[*last]) {
 					*last = i
 				}
 			}
 		}
-		slices.Sort(places)
+		slices.Sort(picked)
 		kept = nil
-		for _, i := range slices.Compact(places) {
+		for _, i := range slices.Compact(picked) {
 			kept = append(kept, items[i])
 		}
-		kept = append(kept, items[newest:]...)
+		kept = append(kept, items[firstOfNewest:]...)
 	}
 	return kept
 }

@@ -32,13 +32,14 @@ func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePo
 	if err != nil {
 		return nil, err
 	}
-	if g.step < slotSeconds {
+	if g.step < slotSeconds { // The chart is finer than the slots.
 		series, err := s.tables.Series(ctx, q.service, time.Unix(first-slotSeconds, 0), q.horizon, g.step)
 		usage, caches := splitCaches(series)
 		g.addSamples(usage, slots)
 		g.addCache(slots, caches)
 		return g.points(), err
 	}
+	// Read samples only from one slot before the newest stored slot, and for at most maxRawSeconds.
 	first = max(first, floor(g.end-maxRawSeconds, slotSeconds))
 	if len(slots) > 0 {
 		first = max(first, slots[len(slots)-1].Start-slotSeconds)
@@ -50,6 +51,7 @@ func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePo
 	return g.points(), err
 }
 
+// splitCaches separates the series of CPU and memory usage from those of the page cache. A series is the samples of one replica.
 func splitCaches(all []clickhouse.Series) (usage, caches []clickhouse.Series) {
 	for _, series := range all {
 		if series.IsCache {
@@ -65,25 +67,27 @@ func floor(t, step int64) int64 { return t - t%step }
 
 // grid holds the highest usage in each step of a period. Steps are aligned to the epoch, so that the next call has the same ones.
 type grid struct {
-	start, end, step int64 // end is exclusive
-	horizon          int64
-	cells            []cell
+	start, end, step int64  // end is exclusive
+	horizon          int64  // samples between end and this time count as current, as their clock may be ahead
+	cells            []cell // one for each step
 }
 
 type cell struct {
-	from, to int64    // the part that was measured
+	from, to int64    // the part of the step that was measured; to is 0 if none was
 	amounts  [2]int64 // by resource
-	known    [2]bool
-	cache    *int64
-	cpuPeak  int64
+	known    [2]bool  // whether each amount was measured
+	cache    *int64   // the page cache in bytes, or nil if it is unknown
+	cpuPeak  int64    // the highest CPU sample, which the median of a slot hides
 }
 
+// newGrid chooses the shortest step with which the period fits into q.points. The step is a multiple of a slot, or for a short period a
+// round fraction of one.
 func newGrid(q query) *grid {
 	period := int64((q.end.Sub(q.start) + time.Second - 1) / time.Second)
-	least := (period-1)/int64(q.points-1) + 1 // one point is lost to the alignment
-	step := floor(least+slotSeconds-1, slotSeconds)
+	minStep := (period-1)/int64(q.points-1) + 1 // one point is lost to the alignment
+	step := floor(minStep+slotSeconds-1, slotSeconds)
 	for _, shorter := range []int64{300, 120, 60, 30, 15, 10, 5, 2, 1} {
-		if shorter >= least && period <= maxRawSeconds {
+		if shorter >= minStep && period <= maxRawSeconds {
 			step = shorter
 		}
 	}
@@ -118,9 +122,9 @@ func (g *grid) addSlots(slots []recommender.Slot, minutes []clickhouse.Series) {
 	for _, slot := range slots {
 		g.addCPUPeak(slot.Start, slot.CPUPeakMillis)
 	}
-	const upperMedian = 0.501
+	const upperMedian = 0.501 // of an even number of values, the higher of the middle two
 	for _, series := range minutes {
-		share := [2]float64{size.CPU: upperMedian, size.Memory: 1}[series.Resource]
+		share := [2]float64{size.CPU: upperMedian, size.Memory: 1}[series.Resource] // Memory counts with its maximum.
 		bySlot := map[int64][]int64{}
 		for i, t := range series.Times {
 			start := floor(t, slotSeconds)
@@ -177,7 +181,7 @@ func (g *grid) addCache(slots []recommender.Slot, caches []clickhouse.Series) {
 			}
 		}
 	}
-	sampled := g.end
+	sampled := g.end // the time of the first sample
 	for _, series := range caches {
 		for i, t := range series.Times {
 			end := t + 3600
@@ -208,6 +212,8 @@ func (g *grid) lifetime(times []int64, i int) int64 {
 		}
 		return times[i+1] - times[i]
 	}
+	// The intervals before and after this one show how often the replica is sampled. A much longer interval is a gap, and the sample then
+	// holds only for the interval before it.
 	usual := max(g.step, interval(i-1), interval(i+1))
 	if next := interval(i); next > 0 && next <= max(2*usual, 60) { // up to a minute is no gap, however often samples came before
 		return next

@@ -19,10 +19,13 @@ import (
 )
 
 // This file validates the items of a write request. An invalid item is rejected alone, and the other items of the request are stored.
+//
+// The items are samples, slots (ten minutes of summarized usage), memory settings (such as Redis' maxmemory) and allocations (the size of a
+// service). The scope is the set of tenants whose services the caller's token may write.
 
 const (
 	maxConflictLength = 2000
-	maxSlotAge        = 600 * 24 * time.Hour // one insert may fill 100 weekly partitions
+	maxSlotAge        = 600 * 24 * time.Hour // ClickHouse lets one insert write to 100 partitions, and each holds a week
 )
 
 // split returns the items that pass a check and are in the scope, and a rejection for each of the others.
@@ -123,6 +126,7 @@ func checkLimit(field string, limit, request, most int64) error {
 	return checkRange(field, limit, most)
 }
 
+// checkBytes refuses an amount of memory that is so small that its writer probably meant MiB or GiB.
 func checkBytes(field string, bytes int64) error {
 	if bytes > 0 && bytes < 1<<20 {
 		return fmt.Errorf("%s is %d, below 1 MiB: write it in bytes", field, bytes)
@@ -138,7 +142,8 @@ func checkService(name string) error {
 }
 
 func checkText(field, text string, most int) error {
-	if len(text) > most && utf8.RuneCountInString(text) > most || model.HasControl(text) {
+	isTooLong := len(text) > most && utf8.RuneCountInString(text) > most // Counting runes is slower, and rarely needed.
+	if isTooLong || model.HasControl(text) {
 		return fmt.Errorf("%s is %.40q: write at most %d characters, without control characters", field, text, most)
 	}
 	return nil

@@ -8,13 +8,14 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// claims decides what to store when several sources report a service of the same name.
+// claims decides what to store when several sources report a service of the same name. A source is a program that reports the sizes of
+// services, and each stored size is a row.
 //
 // A service belongs to the source in its newest row, its owner, for as long as that source is alive. Another source that uses the name for
 // a different workload, as in a second cluster, is a rival. The service is then in conflict until one of the two stops using the name or
 // stops reporting.
 type claims struct {
-	components *Components
+	components *Components // tells which sources are alive
 
 	mu     sync.Mutex
 	rivals map[string]rival // by service
@@ -22,8 +23,8 @@ type claims struct {
 
 type rival struct {
 	source   string
-	conflict string // empty if it has given up the name
-	seen     time.Time
+	conflict string    // describes the conflict for people; empty if the rival has given up the name
+	seen     time.Time // when it last reported the service
 }
 
 func newClaims(components *Components) *claims {
@@ -46,6 +47,7 @@ func (c *claims) resolve(stored, reported model.Service) model.Service {
 	if stored.Exists() && stored.Source != reported.Source && c.components.mayBeAlive(stored.Source) {
 		row = c.resolveForeignLocked(stored, reported)
 	}
+	// A source may report a conflict that it has found itself, which stays. The server sets and clears only its own conflicts.
 	if row.Conflict == "" || row.Reporter() == model.ServerReporter {
 		row.Conflict, row.ConflictReporter = c.conflictLocked(stored, row.Source), ""
 		if row.Conflict != "" {
@@ -55,12 +57,13 @@ func (c *claims) resolve(stored, reported model.Service) model.Service {
 	return row
 }
 
-// resolveForeignLocked handles a report about a service that belongs to another source. c.mu must be held.
+// resolveForeignLocked handles a report about a service that belongs to another source. c.mu must be held. Where it returns the stored row,
+// the report is ignored.
 func (c *claims) resolveForeignLocked(stored, reported model.Service) model.Service {
 	// Only a source that watches the pods through the Kubernetes API reports the workload's UID.
 	ownerWatches, reporterWatches := stored.Workload.GetUid() != "", reported.Workload.GetUid() != ""
 	switch {
-	case !reported.Exists():
+	case !reported.Exists(): // Only the owner can delete the service. A rival's deletion gives up the name.
 		if c.rivals[stored.Name].source == reported.Source {
 			c.rivals[stored.Name] = rival{source: reported.Source, seen: time.Now()}
 		}
@@ -84,7 +87,8 @@ func (c *claims) conflictLocked(stored model.Service, owner string) string {
 	switch {
 	case ok && other.source != owner:
 		return other.conflict
-	case !ok && c.components.inGrace() && stored.Reporter() == model.ServerReporter: // the rival has yet to repeat its sizes
+	case !ok && c.components.inGrace() && stored.Reporter() == model.ServerReporter:
+		// Rivals are kept only in memory. Shortly after a restart or an outage, the rival may not have reported again yet.
 		return stored.Conflict
 	default:
 		return ""
@@ -98,7 +102,8 @@ func (c *claims) expire() {
 	maps.DeleteFunc(c.rivals, func(_ string, r rival) bool { return time.Since(r.seen) > model.MaxSilence })
 }
 
-// rewritten returns a copy of a stored row without its time and origin, so that it can be stored as a new row.
+// rewritten returns a copy of a stored row that can be stored as a new row. It clears the time, and the origin, which says where that
+// particular change of size came from.
 func rewritten(stored model.Service) model.Service {
 	stored.Time, stored.Origin = time.Time{}, ""
 	return stored

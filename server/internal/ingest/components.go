@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	forgetAfter   = time.Hour
-	maxComponents = 2000 // of each set of tenants
+	forgetAfter   = time.Hour // how long the report of a silent component is kept
+	maxComponents = 2000      // for each set of tenants to which tokens are limited
 )
 
 // ErrTooManyComponents is returned for the report of a new component when there are too many.
@@ -26,11 +26,14 @@ var ErrTooManyComponents = fmt.Errorf("the limit of %d sources and agents within
 
 // Components holds the newest report of each component, which is a running source or agent. The status shows these reports, and their age
 // tells whether a source is still alive. The zero value is ready for concurrent use.
+//
+// A source reports usage and sizes, and an agent applies recommendations. If a component's token is limited to some tenants, they are
+// appended to its stored name, so that one tenant cannot overwrite the report of another. scope.Split takes such a name apart.
 type Components struct {
 	mu      sync.Mutex
 	reports map[string]*tidemarkv1.Component // by name; never changed in place
 	stored  map[string]bool                  // the names in the table, however old their reports are
-	since   time.Time                        // when reports last became possible; silence before that says nothing
+	since   time.Time                        // when the server or ClickHouse last came back; nobody could report before
 }
 
 func (c *Components) update(reports ...*tidemarkv1.Component) {
@@ -49,6 +52,7 @@ func (c *Components) update(reports ...*tidemarkv1.Component) {
 	})
 }
 
+// noteStored remembers which components have a report in ClickHouse.
 func (c *Components) noteStored(reports []*tidemarkv1.Component) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -69,6 +73,7 @@ func (c *Components) wasStored(name string) bool {
 func replaces(report, other *tidemarkv1.Component) bool {
 	at, otherAt := report.GetReportTime().AsTime(), other.GetReportTime().AsTime()
 	if model.IsAhead(at) != model.IsAhead(otherAt) {
+		// Exactly one of the two is dated in the future. That one loses, unless it is the new report and the other is outdated.
 		return model.IsAhead(otherAt) || !model.IsAlive(other)
 	}
 	return !at.Before(otherAt)
@@ -108,6 +113,7 @@ func (c *Components) Within(tenants *scope.Scope) *Components {
 	return visible
 }
 
+// restartGrace begins a grace period, in which a silent component is not yet taken for gone.
 func (c *Components) restartGrace() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -151,14 +157,14 @@ func (c *Components) List() []*tidemarkv1.Component {
 	return slices.SortedFunc(maps.Values(c.reports), func(a, b *tidemarkv1.Component) int { return cmp.Compare(a.GetName(), b.GetName()) })
 }
 
-// Status returns what the components say is wrong, and names those that have fallen silent. For an agent that is only a warning,
-// as its name changes with its pod.
+// Status returns what the components say is wrong, and names those that have fallen silent. A silent agent is only a warning,
+// because its name changes with its pod, so it may well be running under another name.
 func (c *Components) Status() (problems, warnings []string) {
 	for _, report := range c.List() {
 		name := report.GetName()
 		silence := fmt.Sprintf("%s has not reported since %s: is it running?", name, recommender.Date(report.GetReportTime().AsTime()))
 		switch {
-		case report.GetStopped():
+		case report.GetStopped(): // It was shut down in order, so its silence is expected.
 		case model.IsAlive(report):
 			for _, problem := range report.GetProblems() {
 				problems = append(problems, name+": "+problem)

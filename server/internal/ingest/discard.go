@@ -21,6 +21,8 @@ func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.Discar
 		return nil, err
 	}
 	tenants := scope.FromContext(ctx)
+	// The caller's token may be limited to some tenants. To name another tenant's service is an error, whereas a pattern just matches fewer
+	// services.
 	for _, service := range request.GetServices() {
 		if err := tenants.Check(service); err != nil && !strings.ContainsAny(service, nameglob.Wildcards) {
 			return nil, err
@@ -35,11 +37,13 @@ func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.Discar
 	if request.GetUsage() {
 		discard.Extent = clickhouse.AllInput
 	}
+	// Discardable finds the services that have such input, and counts it. If an optional table is unusable, it narrows discard.Extent and
+	// warns.
 	services, response, err := s.tables.Discardable(ctx, &discard, filter.MatchesName)
 	if err != nil {
 		return nil, err
 	}
-	if response.GetWarning() != "" && tenants != nil { // It quotes ClickHouse.
+	if response.GetWarning() != "" && tenants != nil { // The warning quotes ClickHouse, which may name other tenants' services.
 		response.Warning = "not all input can be discarded: the details need a token for all tenants"
 	}
 	if request.GetDryRun() {
@@ -48,6 +52,7 @@ func (s *Service) DiscardSignals(ctx context.Context, request *tidemarkv1.Discar
 	if err := s.tables.SaveDiscard(ctx, services, discard); err != nil {
 		return nil, err
 	}
+	// The raises that the false signals have caused must no longer count towards the alarm about too many urgent raises.
 	s.worker.State.ForgetRescues(services)
 	s.worker.Enqueue(queue.Manual, services...)
 	return response, nil

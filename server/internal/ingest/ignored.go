@@ -26,9 +26,9 @@ const (
 	maxWarned = 100
 	// maxResponseWarnings is how many warnings a response has.
 	maxResponseWarnings = 100
-	// maxSampleAge is beyond the longest time that any rule looks back.
+	// maxSampleAge is beyond the longest time that any sizing rule looks back.
 	maxSampleAge = 90 * 24 * time.Hour
-	// kindsInterval is the least time between two reads of the custom kinds of signals.
+	// kindsInterval is the least time between two reads of the metrics that users have added as signals, which are urgent events.
 	kindsInterval = 10 * time.Second
 )
 
@@ -40,20 +40,22 @@ type mistake int
 const (
 	unknownMetric mistake = iota
 	oldSample
-	slotWithoutReplicas
-	sizeWithoutReplicas
-	lateSize
-	refusedSize
-	refusedOtherSize // of a service that is unknown or out of scope
-	otherCluster
+	slotWithoutReplicas // ten minutes of summarized usage, but of 0 replicas
+	sizeWithoutReplicas // a size with CPU or memory but 0 replicas, which deletes its service
+	lateSize            // a size that is dated before the stored one
+	refusedSize         // an invalid size
+	refusedOtherSize    // the same, of a service that is unknown or that the token may not write
+	otherCluster        // a workload in a cluster that the token does not name
 )
 
 // mistakes remembers recent mistakes for the status. The zero value is ready for concurrent use.
 type mistakes struct {
 	mu       sync.Mutex
-	services map[tenantMistake]map[string]warning // by service, so that no tenant crowds out the others
+	services map[tenantMistake]map[string]warning // the inner key is the service
 }
 
+// tenantMistake is a kind of mistake of one tenant, which is the "shop" of "shop/web". Each has its own maxWarned, so that no tenant crowds
+// out the others.
 type tenantMistake struct {
 	tenant  string
 	mistake mistake
@@ -111,7 +113,7 @@ func (s *Service) Warnings(tenants *scope.Scope) (sentences []string) {
 		}
 	}
 	for _, kind := range slices.Sorted(maps.Keys(byKind)) {
-		sentence := slices.Min(byKind[kind])
+		sentence := slices.Min(byKind[kind]) // Any example will do, but it should be the same each time.
 		if more := len(byKind[kind]) - 1; more > 0 {
 			sentence += fmt.Sprintf(" (and at least %d more services)", more)
 		}
@@ -154,13 +156,14 @@ func (w *warner) checkSamples(ctx context.Context, samples []model.Sample) {
 }
 
 func (w *warner) checkSlot(slot *tidemarkv1.UsageSlot) {
-	if slot.GetCpuMillis() > 0 && slot.GetCpuReplicas() == 0 || slot.GetMemoryBytes() > 0 && slot.GetMemoryReplicas() == 0 {
+	if (slot.GetCpuMillis() > 0 && slot.GetCpuReplicas() == 0) || (slot.GetMemoryBytes() > 0 && slot.GetMemoryReplicas() == 0) {
 		w.warn(slotWithoutReplicas, slot.GetService(), "a slot has usage of no replicas, which does not count: write cpu_replicas and memory_replicas")
 	}
 }
 
 func (w *warner) warnOfLateSize(report model.Service, newest time.Time) {
 	writer := "its source"
+	// The stored name of a source includes its tenants and namespaces, which the reader of the warning may not be allowed to see.
 	if name, _ := scope.Split(report.Source); name != "" {
 		writer = w.service.components.publicName(report.Source)
 	}

@@ -24,6 +24,10 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// Sources are the programs that report usage and sizes. A signal is a sample that needs a quick answer, such as an OOM kill. A surge is a
+// signal of a shortage of CPU, which waits behind the others. A setting is the memory that a program is configured to use, such as Redis'
+// maxmemory. A caller's token may be limited to some tenants, which are its scope.
+
 const pageSize = 500
 
 // Tables is what the service reads and writes. *clickhouse.DB implements it.
@@ -52,15 +56,15 @@ type Service struct {
 
 	tables      Tables
 	worker      *worker.Worker
-	components  *Components
-	claims      *claims
+	components  *Components // the latest report of each running source and agent
+	claims      *claims     // which source a service belongs to, if several report it
 	locks       serviceLocks
-	sizeWriter  *gather.Writer[model.Service]
-	repeats     repeats
-	mistakes    mistakes
-	refusals    refusals
-	unconfirmed unconfirmedSizes
-	signalKinds signalKinds
+	sizeWriter  *gather.Writer[model.Service] // lets several calls share one insert
+	repeats     repeats                       // a cache that recognizes sizes which are already stored
+	mistakes    mistakes                      // warnings about input, for the status
+	refusals    refusals                      // the services whose latest size was invalid
+	unconfirmed unconfirmedSizes              // the services whose stored size may be outdated
+	signalKinds signalKinds                   // the metrics that users have added as signals
 }
 
 // New returns a service that has the worker evaluate what changes, and keeps the components up to date.
@@ -83,9 +87,9 @@ func (s *Service) Load(ctx context.Context) error {
 func (s *Service) Refresh(ctx context.Context) error {
 	reports, err := s.tables.Components(ctx)
 	if err != nil {
-		s.components.restartGrace() // nobody can report meanwhile
+		s.components.restartGrace() // Nobody can report during an outage, so silence must not count as a failure.
 	}
-	if err != nil && !errors.Is(err, clickhouse.ErrSetup) { // Their table is optional.
+	if err != nil && !errors.Is(err, clickhouse.ErrSetup) { // ErrSetup says that the table is missing or forbidden, but it is optional.
 		return err
 	}
 	s.components.noteStored(reports)
@@ -119,14 +123,15 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 			urgent = append(urgent, sample.GetService())
 		}
 	}
-	if len(urgent) == len(samples) { // Other samples might change the usage.
+	if len(urgent) == len(samples) { // Only signals are written, so the usage can be read before they are stored.
 		s.prefetchUsage(ctx, urgent)
 	}
 	if err := s.tables.SaveSamples(ctx, samples); err != nil {
 		return nil, err
 	}
 	s.flushWaitingSizes(ctx, slices.Concat(urgent, surging))
-	// A service without a size is evaluated when it gets one.
+	// Find loads the services that the server does not know yet. It is no error if one has no stored size: it is evaluated when it gets
+	// one.
 	if err := s.worker.Find(ctx, slices.Concat(urgent, surging)...); err != nil && !errors.Is(err, state.ErrNotFound) {
 		return nil, err
 	}
@@ -139,7 +144,7 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 }
 
 // enqueueOutgrown enqueues the services whose memory request follows their usage, and that now use more than that request. On a full node,
-// they take that memory from the page cache of their neighbours, so the raise must not wait for the next sweep.
+// they take that memory from the page cache of their neighbours, so the raise must not wait for the regular evaluation.
 func (s *Service) enqueueOutgrown(samples []model.Sample) {
 	for _, sample := range samples {
 		if sample.Metric == model.MetricMemory && s.worker.State.IsOutgrownBy(sample.Service, int64(sample.Value)) {
@@ -179,7 +184,7 @@ func (s *Service) saveSettings(ctx context.Context, messages []*tidemarkv1.Memor
 	return rejections, nil
 }
 
-// WriteUsage stores slots. They count from the next evaluation on.
+// WriteUsage stores slots, each of which summarizes ten minutes of usage. They count from the next evaluation on.
 func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsageRequest) (*tidemarkv1.WriteUsageResponse, error) {
 	valid, rejections := split(scope.FromContext(ctx), request.GetSlots(), checkSlot)
 	usage, warner := map[string][]recommender.Slot{}, &warner{service: s}
@@ -190,7 +195,8 @@ func (s *Service) WriteUsage(ctx context.Context, request *tidemarkv1.WriteUsage
 	return &tidemarkv1.WriteUsageResponse{Rejections: rejections, Warnings: warner.warnings}, s.tables.SaveUsage(ctx, usage)
 }
 
-// FindNodeLabels answers from the policy file alone, so a source can ask before it has stored anything.
+// FindNodeLabels returns, by service, the label by which its policy divides nodes into pools. It answers from the policy file alone, so a
+// source can ask before it has stored anything.
 func (s *Service) FindNodeLabels(ctx context.Context, request *tidemarkv1.FindNodeLabelsRequest) (*tidemarkv1.FindNodeLabelsResponse, error) {
 	found, tenants := evaluation.NodeLabels(s.worker.Policies(), request.GetAllocations()), scope.FromContext(ctx)
 	maps.DeleteFunc(found, func(service, _ string) bool { return !tenants.Contains(service) })
@@ -203,14 +209,16 @@ func (s *Service) ListSizes(ctx context.Context, request *tidemarkv1.ListSizesRe
 	tenants := scope.FromContext(ctx)
 	var listed []*tidemarkv1.Allocation
 	after, more := tenants.Seek(request.GetPageToken())
-	for more && len(listed) == 0 { // a page token must not name the service of another tenant
+	// Seek skips the names of other tenants. Read on until a row is visible to the caller, because the next page token is the name of a
+	// listed service, and must not reveal one of another tenant.
+	for more && len(listed) == 0 {
 		rows, err := s.tables.ListSizes(ctx, after, since, pageSize)
 		if err != nil {
 			return nil, err
 		}
 		for _, row := range rows {
 			if tenants.Contains(row.Name) {
-				row.Source, _ = tenants.Reveal(row.Source)
+				row.Source, _ = tenants.Reveal(row.Source) // the name as the caller knows it
 				listed = append(listed, model.ServiceToAPI(row))
 			}
 		}
@@ -233,7 +241,7 @@ func (s *Service) ReportComponent(
 ) (*tidemarkv1.ReportComponentResponse, error) {
 	component := request.GetComponent()
 	tenants := scope.FromContext(ctx)
-	name := tenants.Qualify(component.GetName())
+	name := tenants.Qualify(component.GetName()) // This appends the tenants, so that one cannot overwrite the report of another.
 	if err := cmp.Or(tenants.CheckName(component.GetName()), s.components.checkComponentLimit(name)); err != nil {
 		return nil, err
 	}

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// serviceLocks lets one call at a time read and rewrite the size of a service. Otherwise an agent's report could store the old
-// labels again just after a source has added a hold.
+// serviceLocks lets one call at a time read and rewrite the stored size of a service. That row also has the service's labels. Without the
+// lock, an agent's report could store the old labels again, just after another call has added the label that stops all changes.
 type serviceLocks struct {
 	mu   sync.Mutex
 	held map[string]*serviceLock
@@ -15,9 +15,9 @@ type serviceLocks struct {
 // serviceLock is the lock of one call on all its services.
 type serviceLock struct {
 	unlock   func()
-	released chan struct{}
-	want     func()
-	wanted   chan struct{} // closed when another call waits for it
+	released chan struct{} // closed by unlock
+	want     func()        // closes wanted; may be called many times
+	wanted   chan struct{} // closed when another call waits, so that the holder stops delaying its insert
 }
 
 // lock waits until it has locked all the services.
@@ -36,7 +36,7 @@ func (l *serviceLocks) lock(ctx context.Context, services ...string) (*serviceLo
 	}
 }
 
-// tryLock locks all the services, or none and returns a lock that is in the way.
+// tryLock locks all the services and returns own. If one is locked already, it locks none and returns that lock as other.
 func (l *serviceLocks) tryLock(services []string) (own, other *serviceLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,8 +16,9 @@ import (
 )
 
 // When a source reports an invalid size, the server refuses that item, and the stored size may then be outdated. The refused report may
-// have said that the service is larger now, or on hold. The call succeeds all the same, and its caller may not look at the rejections. So
-// the status shows the refusal, and the service is not scaled down until a valid size arrives.
+// have said that the service is larger now, or must not be changed. The call succeeds all the same, and its caller may not look at the
+// rejections. So the status shows the refusal, and the service is not scaled down until a valid size arrives. A source is a program that
+// reports sizes.
 
 // refusals remembers the services whose latest size was refused. The zero value is ready for concurrent use.
 type refusals struct {
@@ -34,10 +35,11 @@ type refusal struct {
 func (s *Service) refuse(ctx context.Context, service, source string, cause error) {
 	tenants := scope.FromContext(ctx)
 	why := phrase.Shorten(cause.Error(), model.MaxProblemLength/2)
-	// An unknown or foreign name may be any text. File the warning under the token, so that such names cannot crowd out real services.
+	// The name of a service that is unknown, or that the token may not write, can be any text. Only a limited number of warnings is kept,
+	// so file this one under the token, where such names cannot crowd out real services.
 	if !tenants.Contains(service) || !s.worker.State.Has(service) {
 		subject := tokenOf(ctx)
-		if own := tenants.Tenants(); len(own) == 1 { // Then that tenant sees it too.
+		if own := tenants.Tenants(); len(own) == 1 { // The token is for one tenant. Under this name, that tenant sees the warning too.
 			subject = own[0] + "/*"
 		}
 		s.mistakes.add(refusedOtherSize, subject, fmt.Sprintf("sizes from %s are refused: %s", tokenOf(ctx), why))
@@ -50,7 +52,7 @@ func (s *Service) refuse(ctx context.Context, service, source string, cause erro
 		return
 	}
 	if isNew := s.refusals.add(service, refusal{source, text, time.Now()}); isNew {
-		s.worker.EnforceRefusal(service)
+		s.worker.EnforceRefusal(service) // This withdraws a published scale-down.
 		s.worker.Enqueue(queue.Periodic, service)
 	}
 }
@@ -77,8 +79,9 @@ func (s *Service) recallRefusal(service string) {
 // belongs to. If the refused size named no source, a valid size from anybody ends the refusal.
 func (s *Service) accept(service, source string) {
 	s.refusals.mu.Lock()
-	last, isOver := s.refusals.services[service]
-	isOver = isOver && (last.source == "" || last.source == source || source != "" && source == s.repeats.source(service))
+	last, isRefused := s.refusals.services[service]
+	// s.repeats.source returns the source that the service belongs to.
+	isOver := isRefused && (last.source == "" || last.source == source || (source != "" && source == s.repeats.source(service)))
 	if isOver {
 		delete(s.refusals.services, service)
 	}
@@ -100,6 +103,7 @@ func (s *Service) Refusal(service string) recommender.Reason {
 	return recommender.Reason{Code: reason.SizeRefused, Message: "no scale-down until its source reports a valid size, as " + last.text}
 }
 
+// expire forgets the refusals that are older than the 8 days of usage which an evaluation reads.
 func (r *refusals) expire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

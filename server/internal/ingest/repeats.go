@@ -29,7 +29,7 @@ type known struct {
 	arrived int64  // Unix time in milliseconds
 	hash    uint64 // of the rest of the row
 	source  unique.Handle[string]
-	watches bool // the source watches the pods
+	watches bool // the source watches the pods through the Kubernetes API, and so sees every change
 }
 
 var seed = maphash.MakeSeed()
@@ -45,7 +45,7 @@ func hashOf(row model.Service) uint64 {
 		[...]string{row.Source, w.GetCluster(), w.GetNamespace(), w.GetKind(), w.GetName(), w.GetContainer(), w.GetUid()},
 	})
 	for name, value := range row.Labels {
-		hash += maphash.Comparable(seed, [2]string{name, value})
+		hash += maphash.Comparable(seed, [2]string{name, value}) // A sum does not depend on the order of the map.
 	}
 	return hash
 }
@@ -64,6 +64,7 @@ func (r *repeats) recall(row model.Service) (model.Service, bool) {
 	if !ok || row.Conflict != "" || newest.hash != hashOf(row) {
 		return model.Service{}, false
 	}
+	// The rest of the stored row equals the given one. The cache does not keep the origin, which says where a change of size came from.
 	row.Size, row.Limits, row.Time, row.Origin = newest.size, newest.limits, time.UnixMilli(newest.arrived), ""
 	return row, true
 }
@@ -88,7 +89,8 @@ func (r *repeats) source(service string) string {
 	return ""
 }
 
-// remember caches the newest row of a service. The caller must make sure that no other goroutine is writing a row of that service.
+// remember caches the newest row of a service. The caller must make sure that no other goroutine is writing a row of that service. It skips
+// deletions, rows with a conflict or without a source, and rows that are dated in the future, which the next report has to replace.
 func (r *repeats) remember(row model.Service) {
 	hasOneSource := row.Source != "" && row.Conflict == ""
 	if !hasOneSource || !row.Exists() || row.DatedAhead {
@@ -106,7 +108,8 @@ func (r *repeats) forget(service string) {
 	delete(r.newest, service)
 }
 
-// RememberSizes fills the cache with the rows that the server has read at its start. Call it before the server answers calls.
+// RememberSizes fills the cache with the rows that the server has read at its start. Call it before the server answers calls. It also
+// restores the block on scale-downs of the services whose last reported size was invalid.
 func (s *Service) RememberSizes(rows []model.Service) {
 	for _, row := range rows {
 		s.repeats.remember(row)
@@ -121,9 +124,9 @@ func (s *Service) ForgetSizes() {
 	clear(s.repeats.newest)
 }
 
-// NoticeSizes is given rows that were read from the tables, whoever wrote them. A row that differs from the cached one removes that from
-// the cache, so that the source's next report is compared with the tables and can correct the row. A new row also confirms the size of its
-// service; see unconfirmed.go.
+// NoticeSizes is given rows that were read from the tables, whoever wrote them. If a row differs from the cached one, the service is
+// removed from the cache, so that the source's next report is compared with the tables and can correct the row. A new row also confirms the
+// size of its service, which ends the wait that follows a restore or a lag of the tables.
 func (s *Service) NoticeSizes(rows []model.Service) {
 	for _, row := range rows {
 		if !s.repeats.has(row) || row.DatedAhead {

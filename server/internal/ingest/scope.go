@@ -11,14 +11,15 @@ import (
 )
 
 // This file keeps a source from pointing agents at the workloads of other tenants. A source's token has a scope: its tenants, and the
-// namespaces and clusters of their workloads.
+// namespaces and clusters of their workloads. A source is a program that reports the sizes of services, each with its workload, and agents
+// resize those workloads. A tenant is the first part of a service's name, as in "shop/web".
 //
 // A size is refused if its workload is clearly outside that scope. If the token neither rules the workload out nor allows it, the size is
 // stored with model.LabelOutOfScope. The service is then evaluated, but agents do not change it.
 
 // checkWorkload returns an error if a token rules a workload out.
 func checkWorkload(tenants *scope.Scope, w *tidemarkv1.Workload) error {
-	if w.GetNamespace() == "" && w.GetName() == "" { // see checkImpliedWorkload
+	if w.GetNamespace() == "" && w.GetName() == "" { // No workload is named. checkImpliedWorkload checks that case later.
 		return nil
 	}
 	if err := tenants.CheckNamespace(w.GetNamespace()); err != nil || !tenants.ListsClusters() {
@@ -43,7 +44,7 @@ func outOfScope(tenants *scope.Scope, row model.Service) string {
 	}
 	switch {
 	case !row.Exists() && row.Workload.GetName() == "":
-		return ""
+		return "" // A deletion without a workload points agents at nothing.
 	case tenants.CheckNamespace(namespace) != nil:
 		return model.OtherNamespace
 	case tenants.CheckCluster(row.Workload.GetCluster(), namespace) != nil:
@@ -60,7 +61,8 @@ func withScopeLabel(row model.Service, value string) model.Service {
 	}
 	labels := make(map[string]string, len(row.Labels)+1)
 	maps.Copy(labels, row.Labels)
-	if labels[model.LabelOutOfScope] = value; value == "" {
+	labels[model.LabelOutOfScope] = value
+	if value == "" {
 		delete(labels, model.LabelOutOfScope)
 	}
 	row.Labels = labels
@@ -72,7 +74,7 @@ func withScopeLabel(row model.Service, value string) model.Service {
 // computed again.
 func keepScopeLabel(tenants *scope.Scope, stored, row model.Service) model.Service {
 	switch {
-	case row.Workload.GetName() == "" || row.Workload != stored.Workload:
+	case row.Workload.GetName() == "" || row.Workload != stored.Workload: // An inherited workload is the same pointer.
 		return row
 	case stored.Exists():
 		return withScopeLabel(row, stored.Labels[model.LabelOutOfScope])

@@ -21,22 +21,24 @@ const (
 	sizesInterval = 6 * time.Second
 	// promptSizes is how many inserts after a quiet time are made without a wait.
 	promptSizes = 5
-	// callsPerInsert is the number of changes that an agent can have under way, each of which may wait for its own call.
+	// callsPerInsert is how many waiting calls start the insert early. An agent has at most that many changes under way, so no more calls
+	// would come.
 	callsPerInsert = 8
-	// maxSharedSizes is the size of a request from which it does not wait, as its source probably has more to send.
+	// maxSharedSizes is the number of sizes from which a request does not wait, as its source probably has more to send.
 	maxSharedSizes = 50
-	// hurryTimeout is how long a signal waits for the size of its service that is being stored.
+	// hurryTimeout is how long a signal, such as an OOM kill, waits until a pending size of its service is stored.
 	hurryTimeout = time.Second
 )
 
 func (s *Service) newSizeWriter() *gather.Writer[model.Service] {
+	// After an insert with fewer than Enough rows, the writer stops waiting for a while, so that a lone caller is not slowed down.
 	return &gather.Writer[model.Service]{
 		Tick: gather.NewTick(sizesInterval, promptSizes), Store: s.saveSizes, Full: callsPerInsert, Enough: 3, IsOutage: clickhouse.IsOutage,
 	}
 }
 
-// saveShared stores the rows of a request like saveSizes. If they only confirm routine targets, it waits for other calls to share the
-// insert. It stops waiting when another call needs the lock of its services.
+// saveShared stores the rows of a request and enqueues their services. If the rows only say that agents have applied ordinary changes, it
+// waits for other calls to share the insert. It stops waiting when another call needs the lock of its services.
 func (s *Service) saveShared(ctx context.Context, rows []model.Service, request *tidemarkv1.WriteSizesRequest, lock *serviceLock) error {
 	if len(rows) == 0 {
 		return nil
@@ -52,14 +54,16 @@ func (s *Service) saveShared(ctx context.Context, rows []model.Service, request 
 // raise (a rescue).
 func (s *Service) confirmsRoutineTarget(row model.Service) bool {
 	if _, isOnlyResized := s.repeats.recall(row); !isOnlyResized {
-		return false // Its labels may have changed, and may set a hold.
+		return false // More than the size may have changed, such as a label that stops all changes.
 	}
 	latest, err := s.worker.State.Get(row.Name)
 	if err != nil {
 		return false
 	}
 	if model.IsRescue(latest) {
-		return false // The next kill may follow within seconds, whereas it takes further scrapes to see that CPU is still short.
+		// After an OOM kill, the next one may follow within seconds, and must be judged by the new size. Temporary CPU can wait,
+		// because it takes further scrapes to see that CPU is still short.
+		return false
 	}
 	return model.SizeFromAPI(latest.GetTarget()) == row.Size && model.LimitsFromAPI(latest.GetTargetLimits()) == row.Limits
 }

@@ -18,21 +18,27 @@ import (
 )
 
 // This file stores the sizes that sources and agents report. A source repeats all its sizes every minute, so a row is stored only if it
-// changes something. A report may also be dated in the past, as in an import of history, or come from a second source; see claims.go.
+// changes something. A report may also be dated in the past, as in an import of history, or come from a second source.
+//
+// An allocation is one reported size. A service that is asleep is scaled to zero, but not deleted. s.repeats caches the newest stored row
+// of each service. s.mistakes holds the warnings of the status. After a restore or a lag of the tables, a service is not changed until
+// s.confirm says that its size was reported again.
 
 const howToWriteReplicas = "write size.replicas, or asleep if it is scaled to zero, or no CPU and memory to delete it"
 
 var errNothingToDelete = errors.New("size.replicas is 0, which deletes a service, and this one has never existed: " + howToWriteReplicas)
 
-// WriteSizes stores the sizes that say something new, and enqueues their services.
+// WriteSizes stores the sizes that say something new, and enqueues their services. An invalid item is rejected alone, and blocks the
+// scale-downs of its service (s.refuse) until a later item is valid (s.accept).
 func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizesRequest) (*tidemarkv1.WriteSizesResponse, error) {
 	tenants := scope.FromContext(ctx)
-	unknown, err := s.findNothingToDelete(ctx, request.GetAllocations())
+	deletionErrs, err := s.findNothingToDelete(ctx, request.GetAllocations())
 	if err != nil {
 		return nil, err
 	}
 	response := &tidemarkv1.WriteSizesResponse{}
 	var reports []sizeReport
+	// Both are by service. lastRefused is the index of its last rejected item.
 	isNews, lastRefused := map[string]bool{}, map[string]int{}
 	for i, allocation := range request.GetAllocations() {
 		source := tenants.Qualify(allocation.GetSource())
@@ -41,15 +47,18 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 			lastRefused[allocation.GetService()] = max(lastRefused[allocation.GetService()], i)
 			response.Rejections = append(response.Rejections, newRejection(i, len(request.GetAllocations()), err))
 		}
-		if err := cmp.Or(checkAllocation(tenants, allocation), tenants.Check(allocation.GetService()), unknown[allocation.GetService()]); err != nil {
+		deletionErr := deletionErrs[allocation.GetService()]
+		if err := cmp.Or(checkAllocation(tenants, allocation), tenants.Check(allocation.GetService()), deletionErr); err != nil {
 			reject(err)
 			continue
 		}
 		allocation.Labels = model.UsableLabels(allocation.GetLabels())
 		allocation.Source = source
 		row := model.ServiceFromAPI(allocation)
+		// If the token does not cover the workload's namespace or cluster, a label keeps agents from changing the workload.
 		row = withScopeLabel(row, outOfScope(tenants, row))
 		s.warnOfOtherCluster(ctx, row)
+		// Skip a report that repeats the stored row, unless an earlier item of this request may change that row.
 		if isNews[row.Name] || !s.repeats.has(row) || !s.isKnown(row.Name) {
 			reports, isNews[row.Name] = append(reports, sizeReport{row, reject}), true
 		} else {
@@ -89,7 +98,7 @@ func lacksReplicas(s size.Size) bool { return s.Replicas == 0 && s != size.Size{
 // findNothingToDelete returns an error for each service that has never existed, and for which all sizes in the request lack replicas. The
 // writer has probably left the replicas out by mistake. For a service that exists, the writer may mean the deletion.
 func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidemarkv1.Allocation) (map[string]error, error) {
-	found := map[string]error{}
+	found := map[string]error{} // A nil error rules the service out for good.
 	for _, a := range allocations {
 		if _, ok := found[a.GetService()]; !ok && !s.worker.State.Has(a.GetService()) {
 			found[a.GetService()] = errNothingToDelete
@@ -107,6 +116,10 @@ func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidema
 }
 
 // saveReported stores those of the reported sizes that differ from what their services had at their time.
+//
+// Under the lock of the services, it reads what is stored and sorts each report into one of three cases: it repeats the newest row, or it
+// is dated before that row and only adds history, or it becomes the newest row. It then stores the changes, and updates the warnings and
+// the cache.
 func (s *Service) saveReported(
 	ctx context.Context, names []string, reported []sizeReport, request *tidemarkv1.WriteSizesRequest, warner *warner,
 ) error {
@@ -124,10 +137,13 @@ func (s *Service) saveReported(
 		return err
 	}
 	changes, reported := importPast(scope.FromContext(ctx), reported, newest, past)
-	ignored, deleted := map[string]model.Service{}, map[string]bool{} // by the last size of each service
-	isPresent := map[string]bool{}                                    // a report has told the present size, and is not ignored
+	// These maps are by service, and describe its last report.
+	ignored := map[string]model.Service{} // the report was dated before the newest row
+	deleted := map[string]bool{}          // has the services with a new newest row; true if that deletes one, perhaps by mistake
+	isPresent := map[string]bool{}        // the report has told the present size, and is not ignored
 	for _, report := range reported {
 		stored := newest[report.Name]
+		// resolve decides what counts if the service belongs to another source, and may return the stored row.
 		row := keepScopeLabel(scope.FromContext(ctx), stored, s.claims.resolve(stored, report.Service))
 		// This check has to come after resolve, because a report without a workload may inherit the stored one.
 		if err := checkImpliedWorkload(scope.FromContext(ctx), row); err != nil {
@@ -166,7 +182,7 @@ func (s *Service) saveReported(
 		if isPresent[name] {
 			s.confirm(name, time.Now())
 		}
-		if last := newest[name]; isChanged && last.Time.IsZero() { // one with a time may lie before others
+		if last := newest[name]; isChanged && last.Time.IsZero() { // A row with a time of its own may not be the newest in the table.
 			s.repeats.remember(last)
 		}
 	}
@@ -180,8 +196,9 @@ func importPast(
 ) (imported []model.Service, others []sizeReport) {
 	for _, report := range reported {
 		stored, row := newest[report.Name], report.Service
-		isYielded := watcherOf(stored) != "" && watcherOf(row) == "" && row.Source != "" && model.SameWorkload(stored.Workload, row.Workload)
-		if isYielded && model.Precedes(row, past[row.Name]) && checkImpliedWorkload(tenants, row) == nil {
+		belongsToWatcher := watcherOf(stored) != "" && watcherOf(row) == "" && row.Source != "" &&
+			model.SameWorkload(stored.Workload, row.Workload)
+		if belongsToWatcher && model.Precedes(row, past[row.Name]) && checkImpliedWorkload(tenants, row) == nil {
 			imported = append(imported, row)
 		} else {
 			others = append(others, report)
@@ -212,7 +229,8 @@ func (s *Service) readPast(ctx context.Context, reported []sizeReport, newest ma
 	var names []string
 	begin := time.Now()
 	for _, row := range reported {
-		// A stored size has the time of its arrival, and took effect no later.
+		// stored.Time is when the newest row arrived, and its size took effect no later. So only a report that is dated before that time
+		// can be history.
 		if stored, ok := newest[row.Name]; ok && !row.Time.IsZero() && row.Time.Before(stored.Time.Add(time.Second)) {
 			names = append(names, row.Name)
 			if row.Time.Before(begin) {
@@ -277,7 +295,8 @@ func (s *Service) SaveReport(ctx context.Context, reported model.Service, outcom
 	return s.saveSizes(ctx, []model.Service{row})
 }
 
-// SaveGroup stores the size that an agent has given to a group, unless a source watches the group's pods.
+// SaveGroup stores the size that an agent has given to a group, unless a source watches the group's pods. A group is a further set of a
+// service's replicas, and is stored as a service of its own.
 func (s *Service) SaveGroup(ctx context.Context, reported model.Service) error {
 	lock, err := s.locks.lock(ctx, reported.Name)
 	if err != nil {
@@ -306,7 +325,8 @@ func (s *Service) isRunning(source string) bool {
 	return source != "" && s.components.isRunning(source)
 }
 
-// watcherOf returns the source of a row if it watches the pods, and else "".
+// watcherOf returns the source of a row if it watches the pods through the Kubernetes API, and else "". Only such a source reports the
+// workload's UID.
 func watcherOf(row model.Service) string {
 	if row.Workload.GetUid() == "" {
 		return ""
@@ -340,7 +360,7 @@ func (s *Service) saveSizes(ctx context.Context, rows []model.Service) error {
 
 // TriggerFor says how soon a service with a new size has to be evaluated. Usually that can wait for a batch. But if somebody has raised the
 // service while a scale-down is published for it, an agent could apply the old target and undo the raise. Such a service is evaluated at
-// once. There are few of them, because the brake limits the number of scale-downs.
+// once. There are few of them, because the number of scale-downs in an hour is limited.
 func TriggerFor(row model.Service, latest *tidemarkv1.Recommendation) queue.Trigger {
 	if !model.ScalesDown(latest) {
 		return queue.Periodic

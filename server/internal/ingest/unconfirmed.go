@@ -38,8 +38,8 @@ type unconfirmedSizes struct {
 
 // unconfirmedSize is the wait for one service's size to be confirmed.
 type unconfirmedSize struct {
-	since, until time.Time
-	source       string    // the component that is waited for, if the size is from one
+	since, until time.Time // when the wait began, and when it ends without a report
+	source       string    // the source that is waited for, if it is known to run and to repeat its sizes
 	isForLag     bool      // it ends when the replica has caught up
 	confirmed    time.Time // zero until then
 }
@@ -51,6 +51,7 @@ func (s *Service) MarkRestoredUnconfirmed(rows []model.Service, restored time.Ti
 	for _, row := range rows {
 		isOld := row.Time.Before(restored.Add(-time.Second)) // A row that has just arrived is dated up to a second too early.
 		if row.Exists() && (isOld || s.worker.State.HasReason(row.Name, reason.SizeUnconfirmed)) {
+			// Wait for the source if it watches the pods or is a component.
 			sources[row.Name] = cmp.Or(watcherOf(row), s.ifComponent(row.Source))
 		}
 	}
@@ -63,11 +64,12 @@ func (s *Service) MarkAllUnconfirmed() {
 	for _, service := range s.worker.State.Names() {
 		sources[service] = cmp.Or(s.repeats.watcher(service), s.ifComponent(s.repeats.source(service)))
 	}
-	s.ForgetSizes() // The next reports of the sources then supply the sizes that the replica lacks.
+	s.ForgetSizes() // Without the cache of stored sizes, the next reports are stored, and supply the sizes that the replica lacks.
 	s.markUnconfirmed(sources, unconfirmedSize{isForLag: true})
 }
 
-// ifComponent returns the name of a source if that reports as a component, or did before the server started, and else "".
+// ifComponent returns the name of a source if it is a component, or was one before the server started, and else "". A component is a source
+// or an agent that regularly tells the server that it is running.
 func (s *Service) ifComponent(source string) string {
 	if s.components.get(source) == nil && !s.components.wasStored(source) {
 		return ""
@@ -75,6 +77,8 @@ func (s *Service) ifComponent(source string) string {
 	return source
 }
 
+// markUnconfirmed begins a wait like base for each service that is not waiting already, and withdraws the published changes of the
+// services. sources maps each service to the source to wait for, or to "".
 func (s *Service) markUnconfirmed(sources map[string]string, base unconfirmedSize) {
 	base.since, base.until = time.Now(), time.Now().Add(repeatTime)
 	s.unconfirmed.mu.Lock()
@@ -83,9 +87,9 @@ func (s *Service) markUnconfirmed(sources map[string]string, base unconfirmedSiz
 	}
 	for service, source := range sources {
 		if earlier := s.unconfirmed.services[service]; earlier == nil || !earlier.confirmed.IsZero() {
-			d := base
-			d.source = source
-			s.unconfirmed.services[service] = &d
+			wait := base
+			wait.source = source
+			s.unconfirmed.services[service] = &wait
 		}
 	}
 	s.unconfirmed.mu.Unlock()
@@ -96,10 +100,10 @@ func (s *Service) markUnconfirmed(sources map[string]string, base unconfirmedSiz
 // size must already be in the tables.
 func (s *Service) confirm(service string, reported time.Time) {
 	s.unconfirmed.mu.Lock()
-	d := s.unconfirmed.services[service]
-	isNews := d != nil && d.confirmed.IsZero() && !reported.Before(d.since)
+	wait := s.unconfirmed.services[service]
+	isNews := wait != nil && wait.confirmed.IsZero() && !reported.Before(wait.since)
 	if isNews {
-		d.confirmed = time.Now()
+		wait.confirmed = time.Now()
 	}
 	s.unconfirmed.mu.Unlock()
 	if isNews {
@@ -109,18 +113,18 @@ func (s *Service) confirm(service string, reported time.Time) {
 
 // EndLag confirms the sizes that MarkAllUnconfirmed has marked, as the tables have all rows again.
 func (s *Service) EndLag() {
-	s.confirmWhere(func(d *unconfirmedSize) bool { return d.isForLag })
+	s.confirmWhere(func(wait *unconfirmedSize) bool { return wait.isForLag })
 }
 
 // expireUnconfirmed ends the wait for sources that do not repeat their sizes. For a source that reports as a component, repeatTime begins
 // only when that source has reported again.
 func (s *Service) expireUnconfirmed() {
 	now := time.Now()
-	s.confirmWhere(func(d *unconfirmedSize) bool {
-		if d.source != "" && s.components.get(d.source).GetReportTime().AsTime().Before(d.since) {
-			d.until = now.Add(repeatTime)
+	s.confirmWhere(func(wait *unconfirmedSize) bool {
+		if wait.source != "" && s.components.get(wait.source).GetReportTime().AsTime().Before(wait.since) {
+			wait.until = now.Add(repeatTime)
 		}
-		return now.After(d.until)
+		return now.After(wait.until)
 	})
 }
 
@@ -128,11 +132,11 @@ func (s *Service) expireUnconfirmed() {
 func (s *Service) confirmWhere(isOver func(*unconfirmedSize) bool) {
 	var ended []string
 	s.unconfirmed.mu.Lock()
-	for service, d := range s.unconfirmed.services {
+	for service, wait := range s.unconfirmed.services {
 		switch {
-		case d.confirmed.IsZero() && isOver(d):
-			d.confirmed, ended = time.Now(), append(ended, service)
-		case !d.confirmed.IsZero() && time.Since(d.confirmed) > longestRead:
+		case wait.confirmed.IsZero() && isOver(wait):
+			wait.confirmed, ended = time.Now(), append(ended, service)
+		case !wait.confirmed.IsZero() && time.Since(wait.confirmed) > longestRead:
 			delete(s.unconfirmed.services, service)
 		}
 	}
@@ -144,17 +148,18 @@ func (s *Service) confirmWhere(isOver func(*unconfirmedSize) bool) {
 func (s *Service) IsUnconfirmed(service string, h *model.History) bool {
 	s.unconfirmed.mu.Lock()
 	defer s.unconfirmed.mu.Unlock()
-	d := s.unconfirmed.services[service]
-	if d == nil {
+	wait := s.unconfirmed.services[service]
+	if wait == nil {
 		return false
 	}
-	if !d.confirmed.IsZero() && h.Now.After(d.confirmed) {
+	// h.Now is when the history was read. One that was read before the confirmation may still have the old size.
+	if !wait.confirmed.IsZero() && h.Now.After(wait.confirmed) {
 		return false
 	}
-	if d.source != "" && h.Workload == nil {
+	if wait.source != "" && h.Workload == nil {
 		return true // A kill says nothing about CPU and replicas, and outside Kubernetes no agent compares those with the pods.
 	}
-	return !wasKilledAtLimit(h, d.since)
+	return !wasKilledAtLimit(h, wait.since)
 }
 
 // wasKilledAtLimit reports whether the newest OOM kill was at the stored limit, and has been reported since a time.
@@ -165,6 +170,7 @@ func wasKilledAtLimit(h *model.History, since time.Time) bool {
 			newest = signal
 		}
 	}
+	// A kill from shortly before that time counts too, if its report arrived only afterwards.
 	hasJustArrived := newest.Time.After(since.Add(-reportTime)) && !h.LastArrival().Before(since.Truncate(time.Millisecond))
 	isNew := hasJustArrived || newest.Time.After(since)
 	return isNew && newest.MemoryBytes == cmp.Or(h.Limits.MemoryBytes, h.Current.MemoryBytes)

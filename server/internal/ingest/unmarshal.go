@@ -41,6 +41,7 @@ func UnmarshalSamples(encoded []byte, fields int, request *tidemarkv1.WriteSampl
 		}
 		request.Samples, encoded = append(request.Samples, &samples[i]), rest
 	}
+	// The library decodes whatever is left, and appends to the samples so far.
 	return proto.UnmarshalOptions{Merge: true}.Unmarshal(encoded, request)
 }
 
@@ -74,7 +75,7 @@ func (d *sampleDecoder) decode(message []byte, sample *tidemarkv1.Sample) bool {
 		sample.SampleTime = d.time
 	}
 	d.service, d.replica = reuse(service, d.service), reuse(replica, d.replica)
-	sample.Service, sample.Replica, sample.Metric = d.service, d.replica, reuse(metric, metrics...)
+	sample.Service, sample.Replica, sample.Metric = d.service, d.replica, reuse(metric, metrics...) // the built-in names
 	return len(message) == 0 && utf8.Valid(service) && utf8.Valid(replica) && utf8.Valid(metric)
 }
 

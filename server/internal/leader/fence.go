@@ -16,9 +16,9 @@ import (
 
 // Election is what a Fence needs of an Elector.
 type Election interface {
-	HeldUntil() time.Time
-	IsDeposed() bool
-	Depose()
+	HeldUntil() time.Time // until then, the Lease keeps other servers from leading
+	IsDeposed() bool      // this server is known to have been replaced
+	Depose()              // ends this server's lead for good
 }
 
 // Fence keeps a leader that has been replaced from acknowledging calls and from publishing recommendations.
@@ -28,7 +28,8 @@ type Election interface {
 // new leader writes a row there before it loads the state and evaluates every service. If the old leader finishes some work and then finds
 // no such row, the next leader is therefore certain to see that work.
 //
-// A Fence is the turn.Table of its server, since it has to see all rows that the server reads and writes. It is safe for concurrent use.
+// A Fence wraps that table (a turn.Table), and its server must use the table only through the Fence. That is how the Fence learns which
+// rows are the server's own or old, and which are new. It is safe for concurrent use.
 type Fence struct {
 	election Election
 	table    turn.Table
@@ -39,7 +40,7 @@ type Fence struct {
 
 	mu      sync.Mutex
 	known   map[string]bool // the IDs of this server, and of those that are not its successors
-	hasRead bool
+	hasRead bool            // the table has been read once; all servers in that first read are predecessors
 }
 
 // NewFence returns the fence of a server that competes for a Lease. The table is nil if the storage has no table of servers. Only the Lease
@@ -82,7 +83,7 @@ func (f *Fence) checkTable(ctx context.Context) error {
 	_, err := f.Servers(ctx)
 	switch {
 	case errors.Is(err, clickhouse.ErrSetup):
-		return nil // The table or a grant is missing, as the status says. To refuse would stop all rescues until the Lease is renewed.
+		return nil // The table or a grant is missing, as the status says. An error would stop even the raises after OOM kills.
 	case err == nil, errors.Is(err, ErrDeposed), errors.Is(err, clickhouse.ErrUnavailable):
 		return err
 	default:

@@ -28,8 +28,8 @@ const (
 
 // Forwarder sends calls to the leader, unless this server leads.
 type Forwarder struct {
-	Self   string
-	Leader func() string
+	Self   string        // this server's address
+	Leader func() string // returns the leader's address, or "" if it is unknown
 	Dial   []grpc.DialOption
 
 	mu     sync.Mutex
@@ -79,7 +79,8 @@ func (f *Forwarder) Close() {
 	}
 }
 
-// Unary is the interceptor for single calls. An Empty keeps the fields that it does not know, so it carries any message.
+// Unary is the interceptor for single calls. It receives the leader's response into an Empty. A protobuf message keeps the fields that it
+// does not know and encodes them again, so an Empty can carry any response.
 func (f *Forwarder) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	out, conn, err := f.route(ctx, info.FullMethod)
 	if err != nil {
@@ -96,7 +97,8 @@ func (f *Forwarder) Unary(ctx context.Context, request any, info *grpc.UnaryServ
 	return response, err
 }
 
-// Stream is the interceptor for calls that are answered by a stream.
+// Stream is the interceptor for calls that are answered by a stream. It passes on one request and all responses, each in an Empty, as Unary
+// does.
 func (f *Forwarder) Stream(server any, in grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx, conn, err := f.route(in.Context(), info.FullMethod)
 	if err != nil {
@@ -113,7 +115,7 @@ func (f *Forwarder) Stream(server any, in grpc.ServerStream, info *grpc.StreamSe
 	if err := in.RecvMsg(request); err != nil {
 		return err
 	}
-	if err := out.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // the reason is in RecvMsg then
+	if err := out.SendMsg(request); err != nil && !errors.Is(err, io.EOF) { // After io.EOF, RecvMsg returns the real error.
 		return err
 	}
 	if err := out.CloseSend(); err != nil {

@@ -81,11 +81,14 @@ func (e *Elector) Leader() string {
 	return e.last
 }
 
-// Run calls lead when this server becomes the leader, and ends lead's context when another one does. A leader that cannot
-// renew its lease goes on until then: without any leader, no service would be rescued. Meanwhile it must not do what only one
-// server may do; see HeldUntil and Fence. The lease is given back after lead has returned.
+// Run calls lead when this server becomes the leader, and ends lead's context when another one does. The Lease is released after lead has
+// returned.
+//
+// A leader that cannot renew its Lease goes on until it sees a successor, because without any leader no service would get more memory after
+// an OOM kill. Meanwhile it must not do what only one server may do. HeldUntil tells whether the Lease is still valid.
 func (e *Elector) Run(ctx context.Context, lead func(context.Context) error) error {
 	defer e.elector.Release(ctx, renewDeadline)
+	// The election outlives ctx, so that the Lease is renewed until lead has returned.
 	electing, stopElecting := context.WithCancel(context.WithoutCancel(ctx))
 	var elections sync.WaitGroup
 	elections.Go(func() { e.elector.Run(electing) })
@@ -134,7 +137,7 @@ func (e *Elector) Depose() { e.lock.deposed.Store(true) }
 // always writes the count with which the server began to lead, and takes any other count for a successor.
 type singleTermLock struct {
 	resourcelock.Interface
-	transitions *int // nil until this server has held the lease
+	transitions *int // the Lease's LeaderTransitions when this server began to lead; nil before that
 	mustRead    bool // the last write has failed, but may have been stored
 
 	deposed atomic.Bool // another server has led since; this one's state is stale, so it must never lead again
@@ -151,7 +154,8 @@ func (l *singleTermLock) Get(ctx context.Context) (*resourcelock.LeaderElectionR
 	if l.transitions == nil && isOwn {
 		l.transitions = new(record.LeaderTransitions)
 	}
-	if l.transitions != nil && (record.LeaderTransitions != *l.transitions || !isOwn && record.HolderIdentity != "") {
+	isHeldByOther := !isOwn && record.HolderIdentity != ""
+	if l.transitions != nil && (record.LeaderTransitions != *l.transitions || isHeldByOther) {
 		l.deposed.Store(true)
 	}
 	return record, raw, nil
@@ -174,7 +178,8 @@ func (l *singleTermLock) renew(
 		return ErrDeposed
 	}
 	if l.mustRead {
-		// The write would be a conflict. While a slow API says so, the lease expires and a follower takes over.
+		// If the failed write was stored after all, this one would be refused as a conflict. A slow API may take so long to say so that the
+		// Lease expires and a follower takes over. Fail at once instead, so that the elector reads the Lease first.
 		return errors.New("the lease may have changed")
 	}
 	if l.transitions != nil {

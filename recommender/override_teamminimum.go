@@ -8,12 +8,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A team can give its service a minimum with an annotation, such as tidemark.dev/min-memory. This file turns that minimum into a floor, and
-// scales the service back down when the team removes or lowers it.
+// A team can give its service a minimum with an annotation, such as tidemark.dev/min-memory. This file turns that minimum into a floor,
+// which is an amount that the service must at least have. When the team removes or lowers the minimum, this file reverts it: the service
+// is scaled back down.
 //
-// A pin usually lasts for hours, and its revert requires that the service has not used the added amount (override_revert.go). A team's
-// minimum has no known end. It may last for months, in which replicas restart and usage grows. So its revert is less strict: it takes away
-// whatever part of the added amount the service does not need.
+// Minimums and pins are both called overrides. A pin is a size that a person sets by hand, usually for hours, and it is reverted only if
+// the service has not used the added amount (override_revert.go). A team's minimum may last for months, in which replicas restart and usage
+// grows. So its revert is less strict: it takes away whatever part of the added amount the service does not need.
+//
+// f.overridePeriods[r] is nil unless the present amount of resource r comes from an override. It records the amount from before the
+// overrides (before), and the amount to which a team's minimum has raised the resource (byTeam).
 
 // teamMinimum returns a floor for each minimum that the team has set, or that comes with a policy that the team has chosen.
 func teamMinimum(f *facts) (floors []Floor) {
@@ -26,7 +30,8 @@ func teamMinimum(f *facts) (floors []Floor) {
 	return floors
 }
 
-// teamsMin returns the minimum of a resource if the team has raised it above that of the central policy, or else 0.
+// teamsMin returns the minimum of a resource if the team has raised it, or else 0. p.Central is the policy that the service would have
+// without its team's settings, and is nil if the team has set nothing.
 func (p *Policy) teamsMin(r size.Resource) int64 {
 	if p.Central == nil || p.Min.Get(r) <= p.Central.Min.Get(r) {
 		return 0
@@ -60,15 +65,20 @@ func (f *facts) hasTeamMinimumEnded(r size.Resource) bool {
 	if f.overridePeriods[r] == nil || f.doubtfulTeamMinimum(r) > 0 {
 		return false
 	}
-	if slices.ContainsFunc(f.policy.movingWith(r), func(r size.Resource) bool { return f.exactPin(r) != nil && !f.isReverting(r) }) {
-		return false // The policy may lack the minimum only because a pin overrules it.
+	// A person's pin to an exact amount overrules the team's settings. If such a pin is on this resource, or on one that has to change
+	// together with it, the policy may lack the minimum although the team has not removed it.
+	isPinnedByPerson := func(r size.Resource) bool { return f.exactPin(r) != nil && !f.isReverting(r) }
+	if slices.ContainsFunc(f.policy.movingWith(r), isPinnedByPerson) {
+		return false
 	}
 	before := f.sizeBeforeOverrides()
 	// The minimum has ended if the present minimums would not raise the earlier size as far as the team's minimum did.
-	return f.policy.fit(larger(f.policy.Min, before), before, allSizes()).Get(r) < f.overridePeriods[r].byTeam.Request
+	withPresentMinimums := f.policy.fit(larger(f.policy.Min, before), before, allSizes()) // rounded to a size that the policy allows
+	return withPresentMinimums.Get(r) < f.overridePeriods[r].byTeam.Request
 }
 
-// sizeBeforeOverrides returns the size that the service had before pins and minimums changed it, without temporary CPU.
+// sizeBeforeOverrides returns the size that the service had before pins and minimums changed it. CPU that was added only for a surge of
+// load is left out.
 func (f *facts) sizeBeforeOverrides() size.Size {
 	before := f.lastingSize()
 	for _, period := range f.overridePeriods {
@@ -79,15 +89,16 @@ func (f *facts) sizeBeforeOverrides() size.Size {
 	return before
 }
 
-// revertTeamMinimumsPartly handles an ended team's minimum where the service cannot simply return to its earlier size, because its usage
-// has grown or it has had an incident since. It pins the resource to what the rule and the floors ask for, if that is less than the service
-// has.
+// revertTeamMinimumsPartly handles a team's minimum that has ended, where the service cannot simply return to its earlier size, because its
+// usage has grown or it has had an incident such as a crash. For example, a minimum raised a service from 1Gi to 8Gi, and its usage and
+// floors now call for 3Gi. The service then goes down to 3Gi. That revert takes the form of a pin that no person has made.
 //
-// Two floors do not count here: those that hold a scale-down because the memory setting is unknown, or because the service is new. Both
-// were just as true before the minimum.
+// Two floors do not count here. One forbids a scale-down because it is unknown how much memory the program is configured to use, and the
+// other because the service is new. Both were just as true before the minimum.
 func (f *facts) revertTeamMinimumsPartly(s *stages) {
 	var ended []size.Resource
 	for _, r := range size.Resources {
+		// No other override may still ask for the amount, and there must be enough usage data to tell what the service needs.
 		if f.hasTeamMinimumEnded(r) && f.isOver(f.overridePeriods[r]) && f.overridePeriods[r].isMeasured(f.history) {
 			ended = append(ended, r)
 		}
@@ -109,6 +120,7 @@ func (f *facts) revertTeamMinimumsPartly(s *stages) {
 		if needed > max(period.before.Request, f.overrideAmount(r)) {
 			revert.Reason = fmt.Sprintf("%s, and it keeps the %s that it needs", f.describeEnd(r), Amount(r, needed))
 		}
+		// The revert becomes the resource's pin. An earlier pin can only be one that says "at least", and is kept as its floorPin.
 		revert.floorPin, f.pins[r] = f.pins[r], revert
 	}
 }

@@ -10,22 +10,26 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file finds the size for `tidemark undo`, which pins a service to what it had before Tidemark's last change. One change may show in
-// the history as several steps, where a step is one change of one resource. For example, a scale-down from 8 to 2 GiB may arrive by way of
-// 4 GiB, and its CPU may arrive minutes after its memory. The undo has to go back before all of those steps.
+// This file finds the size for `tidemark undo`, which pins a service to what it had before Tidemark's last change. A pin is a size that a
+// person sets by hand, in place of the recommended one.
+//
+// One change may show in the history as several steps, where a step is one change of one resource. For example, a scale-down from 8 to
+// 2 GiB may arrive by way of 4 GiB, and its CPU may arrive minutes after its memory. The undo has to go back before all of those steps.
 
-// PastTarget is a change that agents were told to make.
+// PastTarget is a change from the size Current to the size Target, which Tidemark has told its agents, the programs that resize pods, to
+// make.
 type PastTarget struct {
 	Time            time.Time
 	Current, Target size.Size
 }
 
-// Undo returns a pin with the size from before Tidemark's last lasting change, and the time of that change. If since is not zero, the pin
-// goes back before all of Tidemark's changes since that time.
+// Undo returns a pin with the size from before Tidemark's last change, and the time of that change. If since is not zero, the pin goes back
+// before all of Tidemark's changes since that time.
 //
-// Changes for a pin or for a minimum for certain hours do not count, so undoing twice gives the same size. Routine changes do not count
-// either. A resource that somebody else has changed since is left out of the pin, and so is one that is pinned to a higher amount. The
-// result whyLeft says so, by resource. The pin has no size if no resource remains.
+// Changes for a pin or for a minimum for certain hours do not count, so undoing twice gives the same size. Neither does CPU that was added
+// only for a surge of load, nor a routine change, which is a small one of a request that tracks the usage. A resource is left out of the
+// pin if somebody else has changed it since, or if it is pinned to a higher amount. The result whyLeft says so, by resource. The pin has no
+// size if no resource remains.
 //
 // The targets must be oldest first. They say which steps belong to one change, and they explain changes that have no stored cause.
 func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin, changed time.Time, whyLeft [3]string) {
@@ -35,6 +39,7 @@ func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin
 	var found [3]resourceUndo
 	var newest resourceUndo
 	for _, r := range size.Resources {
+		// A CPU request that tracks the load changes all day, and has no fixed earlier amount to return to.
 		if r != size.CPU || !f.followsLoad(r) {
 			found[r] = f.findResourceUndo(r, targets, since)
 		}
@@ -44,7 +49,7 @@ func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin
 	}
 	for _, r := range size.Resources {
 		switch before := found[r].before; {
-		case found[r].last.IsZero():
+		case found[r].last.IsZero(): // Tidemark has not changed this resource.
 		case since.IsZero() && !found[r].belongsTo(newest): // Its last step was a part of an earlier change.
 		case before == follow.Amount{}:
 			whyLeft[r] = "somebody else has changed that since"
@@ -78,6 +83,7 @@ func (u resourceUndo) belongsTo(later resourceUndo) bool {
 	if u.last.Equal(later.last) {
 		return true
 	}
+	// Without a target nothing links the two steps. Steps that are further apart than a rollout takes (15 minutes) are separate changes.
 	if u.target.Time.IsZero() || later.last.Sub(u.last) >= rolloutTime {
 		return false
 	}
@@ -104,18 +110,18 @@ func (f *facts) findResourceUndo(r size.Resource, targets []PastTarget, since ti
 		}
 		switch {
 		case author == AuthorOverride, author == AuthorTemplate, step.cause() == reason.OwnersSize, step.cause() == reason.Routine:
-			continue
+			continue // The step was for a pin, a minimum or an earlier undo, came from new pods with an old template, or was routine.
 		case step.change.Time.Before(since):
 			return found
 		case author != AuthorTidemark && found.last.IsZero():
-			isReplaced = true
+			isReplaced = true // Go on, only to find the time of Tidemark's last step.
 		case author != AuthorTidemark:
 			return found
 		case isReplaced:
 			return resourceUndo{resource: r, last: step.change.Time, target: targetAt(targets, matches[i].Time)}
-		case found.last.IsZero():
+		case found.last.IsZero(): // This is Tidemark's last step.
 			found, goal = resourceUndo{r, step.change.Time, step.from, targetAt(targets, matches[i].Time)}, goalOf(i)
-		case !since.IsZero(), isPartOfTheWay(step, goalOf(i), goal):
+		case !since.IsZero(), isPartOfTheWay(step, goalOf(i), goal): // This earlier step is undone too.
 			found.before = step.from
 		default:
 			return found
@@ -154,6 +160,7 @@ func matchPastTargets(steps []resourceChange, past []PastTarget) []follow.Match 
 	}
 	matcher, matches := follow.Matcher{Resource: r}, make([]follow.Match, len(steps))
 	for i, s := range steps {
+		// If only the limit has changed, there is nothing to compare with a target.
 		if s.from.Request == s.to.Request {
 			matcher.Skip()
 			continue
@@ -180,7 +187,8 @@ func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
 	return changes
 }
 
-// describeNeeds takes the floors that object to a pin or an undo, and returns one sentence for each resource, about the floor that decides.
+// describeNeeds explains why a pin or an undo is too small. It takes the floors that lie above that size, where a floor is the least amount
+// that one cause, such as an OOM kill, demands. It returns one sentence for each resource, about the floor that decides.
 func (f *facts) describeNeeds(objecting []Floor) (needs []string) {
 	var d Decision
 	for _, floor := range objecting {
@@ -192,8 +200,9 @@ func (f *facts) describeNeeds(objecting []Floor) (needs []string) {
 		if floor == nil {
 			continue
 		}
-		// After a rescue, the page cache and some other floors rise to whatever amount the service has. They are then the highest floors,
-		// but the person should read about the cause of the rescue, such as an OOM kill.
+		// After an urgent raise, the floor for the page cache and some others rise to whatever amount the service has. They are then the
+		// highest floors, but the person should read about the harm that caused the raise, such as an OOM kill. So prefer a floor that
+		// names a risk.
 		if floor.request == f.history.Current.Get(r) || floor.Cause.Code == reason.PageCache {
 			floor = cmp.Or(d.highestFloor(r, func(other *Floor) bool { return reason.Risk(other.Cause.Code) != "" }), floor)
 		}

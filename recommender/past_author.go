@@ -13,9 +13,13 @@ import (
 // This file decides who has made each past change of a service's size: a person, Tidemark, or somebody else. The answer matters in many
 // places. For example, memory that a person has added is kept for 8 days, while Tidemark's own raises count against a cap.
 //
-// Each change has one author for each resource. The author follows from what is stored with the change: its origin, which the reporting
-// program may know, and its cause, which is the reason code of the target (the size that Tidemark asked for) that it has followed. Without
-// either, past_guess.go guesses. All other code only reads the answer.
+// Each change has one author for each resource. The author follows from two things that may be stored with the change:
+//
+//   - Its origin is what the program that reported the change has seen: a person or their tools set the size (OriginOwner), or new pods
+//     started with the old size in their template after a resize in place (OriginTemplate).
+//   - Its cause is set if the change has followed a target, which is a size that Tidemark asked for. It is that target's reason code.
+//
+// Without either, past_guess.go guesses. All other code only reads the answer.
 
 // Author says who has made a change of one resource.
 type Author uint8
@@ -26,7 +30,7 @@ const (
 	AuthorUnknown                // nothing shows who it was, as for a scale-down that no target explains
 	AuthorPerson                 // a person or their tools chose the size, or took it back with an undo
 	AuthorTidemark               // the change follows a recommendation, whoever has applied that
-	AuthorOverride               // a pin, a minimum for certain hours or a team's minimum has begun or ended
+	AuthorOverride               // a pin (a size set by hand), a minimum for certain hours or a team's minimum began or ended
 	AuthorTemplate               // new pods fell back to an earlier size, which nobody chose
 )
 
@@ -57,7 +61,7 @@ func withAuthors(p *Policy, h *History) []Change {
 // resourceChange is what one Change did to the request and the limit of one resource.
 type resourceChange struct {
 	resource size.Resource
-	index    int // of change in the list of changes
+	index    int // the position of the Change in its list
 	change   *Change
 	from, to follow.Amount
 	// hasKnownTargets says that the targets of that time are known, so the change would have a cause if Tidemark had made it.
@@ -97,6 +101,7 @@ func (c *Change) setAmount(r size.Resource, amount follow.Amount) {
 func changesOf(changes []Change, r size.Resource) iter.Seq[resourceChange] {
 	return func(yield func(resourceChange) bool) {
 		var before *Change
+		// Once any change has a cause, targets were being stored, so they count as known for all later changes.
 		hasCauses := false
 		for i := range changes {
 			change := &changes[i]
@@ -114,6 +119,7 @@ func changesOf(changes []Change, r size.Resource) iter.Seq[resourceChange] {
 	}
 }
 
+// differ reports whether two sizes differ in a resource. It compares the limits only if both are known.
 func differ(a, b *Change, r size.Resource) bool {
 	if a.Limits.Known && b.Limits.Known {
 		return a.amount(r) != b.amount(r)
@@ -135,11 +141,13 @@ func changesWithAuthors(changes []Change, r size.Resource) iter.Seq[resourceChan
 
 // storedAuthor returns the author as far as the stored origin and cause tell.
 func (rc resourceChange) storedAuthor() Author {
-	isReplicas := rc.resource == size.Replicas // The origin is about CPU and memory, and autoscalers change replicas all day.
+	// Replicas are a special case twice. A pod template has no number of replicas to fall back to. And autoscalers change replicas all day,
+	// so an unexplained raise of them does not point to a person.
+	isReplicas := rc.resource == size.Replicas
 	switch origin := rc.change.Origin; {
 	case origin == OriginTemplate && !isReplicas:
 		return AuthorTemplate
-	case rc.cause() == reason.OwnersSize:
+	case rc.cause() == reason.OwnersSize: // Tidemark has applied a size that a person chose, as for `tidemark undo`.
 		return AuthorPerson
 	case reason.IsOverride(rc.cause()):
 		return AuthorOverride

@@ -11,8 +11,9 @@ import (
 // every raise, and would grow until it fills a node. So a service that had 1Gi is raised to at most 8Gi, whatever the cause. Evidence that
 // a cache would produce too, such as usage near the limit, raises it to at most 2Gi until it is OOM-killed.
 //
-// All amounts are capacities: the memory limit, or else the request. The owner's size is the last one that a person chose. A refusal, which
-// is a request that the service rejected for lack of memory, counts as a kill.
+// All amounts are capacities: the memory limit, or else the request. The owner's size is the last one that a person chose. History.Signals
+// has the OOM kills and the refusals, which are requests that the service rejected for lack of memory. Both count as kills here. Window is
+// 8 days, and clearance (1.2) is the factor by which a raise has to exceed a capacity that was too small.
 
 const (
 	maxGrowth            = 8   // times the capacity before the first raise; more is probably a leak, which needs a person
@@ -26,13 +27,13 @@ const (
 type memoryBudget struct {
 	policy  *Policy
 	history *History
-	advised bool // the rule passes on the advice of an outside recommender
+	advised bool // the policy follows the advice of an outside recommender, and not the usage
 
 	capacity       int64  // what the service had at the point that the replay has reached
 	ownersCapacity int64  // what a person last chose
 	anchor         int64  // what the caps count from: the capacity that a person or a kill last set, at least the owner's
 	killFloor      int64  // the least capacity that all kills so far demand
-	nearLimitAt    int64  // the limit of the latest near-limit signal
+	nearLimitAt    int64  // the limit that the service had when its usage last came near that limit
 	thrashedAt     int64  // the limit at which the service last thrashed, because its page cache was too small
 	scaleDown      resize // the scale-down from the highest capacity within the last 8 days
 	series
@@ -57,6 +58,7 @@ func (f *facts) memoryBudget() *memoryBudget {
 	return f.cachedBudget
 }
 
+// newMemoryBudget starts from the oldest known capacity. It then replays kills, usage near the limit, thrashing and changes, oldest first.
 func newMemoryBudget(f *facts) *memoryBudget {
 	h := f.history
 	b := &memoryBudget{policy: f.policyForLimits, history: h, advised: f.ruleNeed.Advised, capacity: h.capacity(size.Memory)}
@@ -65,6 +67,8 @@ func newMemoryBudget(f *facts) *memoryBudget {
 		b.capacity = changes[0].capacity(size.Memory)
 	}
 	b.ownersCapacity = b.capacity
+	// Unless a person is known to have set the oldest size, the owner's size may be h.Original, which a person chose before the history
+	// begins.
 	if len(changes) > 0 && changes[0].Origin != OriginOwner {
 		b.ownersCapacity = max(b.ownersCapacity, h.Original.capacity(size.Memory))
 	}
@@ -111,8 +115,9 @@ func (h *History) replayTime(signal Signal, changes []Change) time.Time {
 	return signal.Time
 }
 
-// cap returns the most that any evidence may ask for. The cap of the series is not enough: a series ends after 8 days, but a wrong memory
-// setting may be reported for ever, and would begin one series after another. So only kills take a service beyond eight times its anchor.
+// cap returns the highest capacity to which memory may be raised for any evidence. The cap of the series is not enough, because a series
+// ends after 8 days. A program that is wrongly configured to use more memory may report that for ever, and would begin one series after
+// another. So the result is also at most eight times the anchor.
 func (b *memoryBudget) cap() int64 {
 	return min(b.seriesCap(), b.grownFrom(b.anchor))
 }
@@ -120,7 +125,8 @@ func (b *memoryBudget) cap() int64 {
 // seriesCap returns the most that the series may reach.
 func (b *memoryBudget) seriesCap() int64 { return b.grownFrom(b.base) }
 
-// grownFrom returns how far raises may take a capacity. One raise is always allowed, however coarse the policy's sizes are.
+// grownFrom returns how far raises may take a capacity: eight times as far, rounded down to a size that the policy allows. If the policy's
+// sizes are so far apart that this leaves no room, one raise is still allowed.
 func (b *memoryBudget) grownFrom(capacity int64) int64 {
 	if capacity == 0 {
 		return uncapped
@@ -170,7 +176,8 @@ func (b *memoryBudget) addKill(signal Signal) {
 	b.killedAt, b.loopUntil = max(b.killedAt, limit), signal.Time.Add(crashLoopWindow)
 }
 
-// addChange replays a change of the memory capacity, and moves the caps according to its cause.
+// addChange replays a change of the memory capacity, and moves the caps according to its cause. A size that somebody chose, or that no cap
+// applied to, ends the series and becomes the anchor. A raise for usage or other evidence begins a series, and normally leaves the anchor.
 func (b *memoryBudget) addChange(change Change) {
 	from, to := b.capacity, change.capacity(size.Memory)
 	if to == from {
@@ -179,14 +186,14 @@ func (b *memoryBudget) addChange(change Change) {
 	switch b.causeOf(&change) {
 	case byPerson:
 		b.ownersCapacity, b.anchor, b.series = to, to, series{}
-	case byUncapped:
+	case byUncapped: // No evidence with a cap explains the change. It may be for the policy's minimum or an outside recommender.
 		b.anchor, b.series = to, series{}
-		// If the targets of that time are unknown, as in the oldest stored history, the raise may have been a person's. But a raise that is
-		// known to be Tidemark's must not become the owner's size, or the caps would still count from it long after it has been taken back.
+		// If nothing records what Tidemark asked for at that time, the raise may have been a person's. But a raise that is known to be
+		// Tidemark's must not become the owner's size, or the caps would still count from it long after it has been taken back.
 		if change.authors[size.Memory] != AuthorTidemark {
 			b.ownersCapacity = max(b.ownersCapacity, to)
 		}
-	case byOverride: // The caps count from a pin or a minimum for as long as it lasts.
+	case byOverride: // The caps count from a pin (a size set by hand) or a minimum for as long as that lasts.
 		b.anchor, b.series = to, series{}
 	case byScaleDown:
 		b.anchor = min(b.anchor, to)
@@ -208,7 +215,7 @@ func (b *memoryBudget) addChange(change Change) {
 			// Usage gets beyond this cap only if it grows slowly, so it does not come from a cache.
 			b.anchor = to
 		}
-	case byOtherFloor:
+	case byOtherFloor: // such as a raise for thrashing or an eviction
 		b.beginSeries(from, change.Time)
 	}
 	if to < from && from >= b.scaleDown.from {

@@ -12,6 +12,10 @@ import (
 // The memory budget (past_budget.go) caps raises of memory, so that a leak cannot grow for ever. It replays all past changes, and has to
 // know why each was made: a raise after an OOM kill counts against the cap, while a size that a person sets starts the count anew. This
 // file finds that cause. All amounts are capacities: the memory limit, or else the request.
+//
+// The fields of the budget b describe the moment just before the change. b.capacity is what the service had, and b.killFloor the least that
+// its OOM kills demanded. b.scaleDown.from is the highest capacity from which it was scaled down in the last 8 days. Raises that follow one
+// another form a series, which may reach eight times b.base, the capacity before the first of them (b.seriesCap).
 
 // changeCause says what a change of the memory capacity means for the caps. It follows from the change's author, and for Tidemark's own
 // changes from the reason code that is stored with them.
@@ -19,13 +23,13 @@ type changeCause int
 
 const (
 	byPerson     changeCause = iota // a change whose author is a person
-	byOverride                      // a raise for a pin or a minimum for certain hours
+	byOverride                      // a raise for a pin (a size set by hand) or for a minimum
 	byUncapped                      // no capped cause explains it; it may be for the policy's minimum or an outside recommender
 	byScaleDown                     // a scale-down that Tidemark has made, or may have made
 	byRevert                        // a raise that undoes a scale-down
 	byKill                          // a raise for an OOM kill, or for requests that were rejected for lack of memory
 	byUsage                         // a raise for high usage
-	byOtherFloor                    // a raise for other evidence, such as thrashing, a memory setting or an eviction
+	byOtherFloor                    // a raise for other evidence, such as thrashing, a configured heap size or an eviction
 )
 
 // causeOf returns the cause of the next change in the replay. A stored reason code that is not listed here counts against the caps, so that
@@ -36,7 +40,7 @@ func (b *memoryBudget) causeOf(change *Change) changeCause {
 		return byPerson
 	case author == AuthorOverride && to > b.capacity:
 		return byOverride
-	case author == AuthorUnknown && to < min(b.capacity, b.killFloor): // Tidemark would not have gone below a kill.
+	case author == AuthorUnknown && to < min(b.capacity, b.killFloor): // Tidemark would not have gone below what a kill demands.
 		return byUncapped
 	case to < b.capacity:
 		return byScaleDown
@@ -45,16 +49,16 @@ func (b *memoryBudget) causeOf(change *Change) changeCause {
 		return b.guessCause(change)
 	}
 	switch change.MemoryCause {
-	case "", reason.PolicySize:
+	case "", reason.PolicySize: // The code is missing, or says only that the policy's minimum or sizes asked for the change.
 		return b.guessCause(change)
 	case reason.KilledForMemory, reason.RefusedForMemory:
 		return byKill
-	case reason.ScaleDownReverted, reason.MemoryFollows:
+	case reason.ScaleDownReverted, reason.MemoryFollows: // Both restore the size from before a scale-down.
 		return byRevert
 	case reason.NeedsMoreMemory, reason.MemoryUsed, reason.LimitAbovePeak:
 		hasNoCap := b.advised || change.Limits.MemoryBytes == 0
 		if hasNoCap || b.isWithin(change, b.scaleDown.from) {
-			// A raise for usage has no cap if it is advised, if there is no limit, or if it only undoes a scale-down.
+			// A raise for usage has no cap if an outside recommender advises it, if there is no limit, or if it only undoes a scale-down.
 			return b.guessCause(change)
 		}
 		return byUsage
@@ -65,13 +69,19 @@ func (b *memoryBudget) causeOf(change *Change) changeCause {
 	return byOtherFloor
 }
 
-// guessCause returns the cause of a raise whose stored reason code is missing, or does not tell whether a cap applies. It compares the
-// raise with what each kind of evidence at that time would have led to. It says nothing about the author, which past_author.go has decided.
+// guessCause returns the cause of a raise whose stored reason code is missing, or does not tell whether a cap applies. It says nothing
+// about the author, which past_author.go has decided.
+//
+// For each kind of evidence at that time, it asks whether that evidence could have led to a raise of this size. The first that fits is the
+// cause: thrashing, an OOM kill, a configured amount of memory or an eviction, high usage, and a recent scale-down. A raise that is larger
+// than all of them would explain must have come from something without a cap.
 func (b *memoryBudget) guessCause(change *Change) changeCause {
 	from, peak := b.capacity, b.history.memoryPeakUntil(change.Time)
+	// isUpTo reports whether the raise went no higher than a need for the given amount would have taken it.
 	isUpTo := func(need int64) bool { return b.isWithin(change, b.roundUp(change, need)) }
 	// matchesNeed reports whether a need between least and most would have led to this raise.
 	matchesNeed := func(least, most int64) bool {
+		// The raise is too small for the need if even the policy's next larger size would not exceed that need.
 		reaches := b.roundUp(change, change.capacity(size.Memory)+1) > min(least, b.cap())
 		if most <= 0 || !reaches {
 			return false
@@ -86,6 +96,7 @@ func (b *memoryBudget) guessCause(change *Change) changeCause {
 	isInCrashLoop := change.Time.Before(b.loopUntil) && !isForUsage
 	answersKill := from < b.killFloor && isUpTo(2*b.killFloor)
 	hasOnlyThrashed := from >= b.killFloor && nearly(b.thrashedAt, from)
+	// If the limit keeps its ratio to the request, a request that covers the peak brings a limit that is higher by that ratio.
 	used := times(b.limitRatio(change), peak)
 	hasFilledLimit := change.Limits.MemoryBytes > 0 && used > times(fullMemory, from)
 	switch {
@@ -144,7 +155,8 @@ func (h *History) memoryPeakUntil(end time.Time) int64 {
 	return peak
 }
 
-// reportedNeeds returns the capacities that settings and evictions may have asked for at the time of a change.
+// reportedNeeds returns the capacities that two kinds of evidence may have asked for at the time of a change: evictions for memory, and
+// settings, which say how much memory the program in the container is configured to use, such as for its heap.
 func (b *memoryBudget) reportedNeeds(change *Change) (needs []int64) {
 	h, latest := b.history, change.Time.Add(resizeTime)
 	for i := range h.Settings {

@@ -28,6 +28,7 @@ func capacityChanges(changes []Change) []resize {
 	return resizesOf(changes, func(c *Change) int64 { return c.capacity(size.Memory) })
 }
 
+// resizesOf returns the changes of the amount that amountOf picks. It skips amounts of 0, which are unknown or mean a stopped service.
 func resizesOf(changes []Change, amountOf func(*Change) int64) []resize {
 	var resizes []resize
 	var before int64
@@ -45,7 +46,7 @@ func resizesOf(changes []Change, amountOf func(*Change) int64) []resize {
 	return resizes
 }
 
-// changeAt returns the size that the service had at a time. Before its first known size, it is taken to have had that.
+// changeAt returns the size that the service had at a time. For a time before the first known size, it returns that first size.
 func (h *History) changeAt(t time.Time) Change {
 	if len(h.Changes) == 0 {
 		return Change{Size: h.Current, Limits: h.Limits}
@@ -90,8 +91,8 @@ func lastOf(resizes []resize) time.Time {
 	return resizes[len(resizes)-1].time
 }
 
-// chosenChanges returns the first known size, and the changes of the memory capacity that somebody has chosen. It leaves out those in which
-// new pods fell back to the old size in their template.
+// chosenChanges returns the first known size, and the changes of the memory capacity that a person or Tidemark has chosen. A resize in
+// place leaves the pod template as it is, so new pods may start with the old size. Nobody has chosen such a change, and it is left out.
 func (h *History) chosenChanges() (chosen []Change) {
 	for i, change := range h.Changes {
 		capacity := change.capacity(size.Memory)
@@ -106,7 +107,8 @@ func (h *History) chosenChanges() (chosen []Change) {
 	return chosen
 }
 
-// isOverrideAt reports whether the change of a resource at a time was made for an override: a pin or a minimum that began or ended.
+// isOverrideAt reports whether the change of a resource at a time was made because an override began or ended. An override is a minimum, or
+// a pin, which is a size that a person has set by hand.
 func (h *History) isOverrideAt(r size.Resource, at time.Time) bool {
 	return h.authorAt(r, at) == AuthorOverride
 }

@@ -13,15 +13,21 @@ import (
 // they are jobs that start and stop. Usage is read for only 8 days. Once such a change is older than that, it rarely affects a decision.
 // This file drops the old changes and signals that affect none, so that the server need not hold or read them again.
 //
-// Two uses of old changes decide what has to stay. The owner's size, which is the last one that a person chose, is what caps on raises
-// count from. And a scale-down that was soon followed by a raise counts as failed, which keeps CPU from being lowered again.
+// Decisions use old changes for two things, and the changes that these depend on have to stay:
+//
+//   - Tidemark's raises are capped at a multiple of the last size that a person chose, which is called the owner's size.
+//   - A scale-down that was soon followed by a raise counts as failed, which keeps CPU from being lowered again.
+//
+// A Change has the whole size of the service from some time on. Its cause for a resource is the reason code with which Tidemark asked for
+// the change, or empty. Its Origin is empty unless the change is known to come from a person, or from new pods that started with the old
+// size in their template. A capacity is the limit, or else the request.
 
-// CondenseAfter is the age from which a change may be condensed. It is the Window of usage plus a day, because a start or the probation
-// after a scale-down may last for a day and so reach into the Window.
+// CondenseAfter is the age from which a change may be condensed. It is the 8 days for which usage is read (Window), plus a day. A change
+// affects how the usage of up to a day after it is judged: the pods may still be busy starting, and a scale-down is watched for harm.
 const CondenseAfter = Window + day
 
-// An amount changes frequently if it falls frequentFalls times within frequentFallsWindow. After a failed scale-down, CPU is not
-// lowered for the whole Window, which is longer. So no failed scale-down has held up an amount that falls this often.
+// A change may be dropped if the amount falls three times within the 6 days after it. After a failed scale-down, CPU is not lowered for
+// 8 days. So these falls show that the change was not a part of a failed scale-down that later decisions would have to know of.
 const (
 	frequentFalls       = 3
 	frequentFallsWindow = 6 * day
@@ -56,16 +62,23 @@ func Condense(changes []Change) []Change {
 	return kept
 }
 
-// cpuChangesToKeep marks the changes of CPU that are kept. Those are the changes that no frequent falls follow, those that have another
-// cause than the load, and those that the owner's size or the highest limit may come from.
+// cpuChangesToKeep marks the changes of CPU that are kept. A change is kept in any of these cases:
+//
+//  1. The request or the limit does not fall frequently after it.
+//  2. It was made for something other than the load, or it is the first change with a cause.
+//  3. The owner's size comes from it, or it sets a new highest limit.
+//  4. It follows a kept raise, up to and including the next fall.
+//
+// CPU that is added for a surge of load and taken back afterwards is temporary, and the rest is lasting. Decisions read the changes both
+// with and without the temporary part, so the first case is checked for both.
 func cpuChangesToKeep(changes []Change) []bool {
 	keep, lasting := make([]bool, len(changes)), withoutTemporaryCPU(changes)
 	for _, list := range [][]Change{changes, lasting} {
 		markInfrequentChanges(keep, list, func(c *Change) int64 { return c.Size.CPUMillis })
 		markInfrequentChanges(keep, list, func(c *Change) int64 { return c.Limits.CPUMillis })
 	}
-	authored := slices.Clone(changes)
-	owners, highestLimit, hasCauses := lasting[0].cpu(), lasting[0].Limits.CPUMillis, false
+	authored := slices.Clone(changes) // a copy, because changesWithAuthors writes into each change who has made it
+	ownersCPU, highestLimit, hasCauses := lasting[0].cpu(), lasting[0].Limits.CPUMillis, false
 	// Another tool may resize a service all day, and each of its raises counts as a person's. Only the last one is the owner's size.
 	byIndex, lastByPerson := map[int]resourceChange{}, 0
 	for rc := range changesWithAuthors(authored, size.CPU) {
@@ -74,80 +87,84 @@ func cpuChangesToKeep(changes []Change) []bool {
 			lastByPerson = rc.index
 		}
 	}
-	previous, awaitsFall := 0, true // previous is the index of the last change of CPU.
+	previous, keepUntilFall := 0, true // previous is the index of the last change of CPU.
 	for i := 1; i < len(changes); i++ {
 		if changes[i].cpu() == changes[i-1].cpu() {
 			continue
 		}
 		change, cpu, before := &authored[i], lasting[i].cpu(), lasting[i-1].cpu()
-		nextOwners := owners
+		ownersCPUAfter := ownersCPU
 		if rc, ok := byIndex[i]; ok {
-			nextOwners = nextOwnersCPU(owners, rc)
+			ownersCPUAfter = nextOwnersCPU(ownersCPU, rc)
 		}
 		isFirstCause := change.CPUCause != "" && !hasCauses // From then on, a raise without a cause counts as a person's.
 		isNotable := change.hasCauseBeyondLoad() || isFirstCause
-		setsOwners := i == lastByPerson || nextOwners != owners
-		setsLastOwners := setsOwners && i >= lastByPerson
-		setsOwnersOrHighest := setsLastOwners || cpu.LimitMillis > highestLimit
+		setsOwnersSize := i == lastByPerson || ownersCPUAfter != ownersCPU
+		shapesFinalOwnersSize := setsOwnersSize && i >= lastByPerson // A person's last change replaces all earlier owner's sizes.
+		setsHighestLimit := cpu.LimitMillis > highestLimit
 		// After a raise that is kept, keep the changes up to the next fall. Otherwise the raise would seem to have lasted, and look like
 		// the repair of a failed scale-down.
-		isAwaited := awaitsFall && cpu.capacity() != before.capacity()
+		followsKeptRaise := keepUntilFall && cpu.capacity() != before.capacity()
 		switch {
-		case keep[i], isNotable, setsOwnersOrHighest, isAwaited:
+		case keep[i], isNotable, shapesFinalOwnersSize, setsHighestLimit, followsKeptRaise:
 			// What a change means depends on the amount before it, so the previous change is kept too.
 			keep[previous], keep[i] = true, true
-			awaitsFall = cpu.capacity() >= before.capacity()
+			keepUntilFall = cpu.capacity() >= before.capacity()
 		}
-		previous, owners, highestLimit, hasCauses = i, nextOwners, max(highestLimit, cpu.LimitMillis), hasCauses || isFirstCause
+		previous, ownersCPU = i, ownersCPUAfter
+		highestLimit, hasCauses = max(highestLimit, cpu.LimitMillis), hasCauses || isFirstCause
 	}
 	return keep
 }
 
-// hasCauseBeyondLoad reports whether a change of CPU is known to come from something other than the load: the owner, a pin or a minimum,
-// new pods that fell back to their template, or the repair of a failed scale-down.
+// hasCauseBeyondLoad reports whether a change of CPU is known to come from something other than the load: a person, a size that was pinned
+// by hand, a minimum, new pods that fell back to their template, or the repair of a failed scale-down.
 func (c *Change) hasCauseBeyondLoad() bool {
 	switch c.authors[size.CPU] {
 	case AuthorOverride, AuthorTemplate:
 		return true
-	case AuthorPerson:
+	case AuthorPerson: // With neither an origin nor a cause, it is only assumed that a person made the change.
 		return c.Origin != "" || c.CPUCause != ""
 	default:
 		return c.Origin != "" || c.CPUCause == reason.ScaleDownReverted
 	}
 }
 
-// memoryChangesToSkip marks the changes whose memory request only followed the usage under an unchanged limit, and was replaced by the next
-// such request. Decisions read only the capacity of old memory, which is the limit or else the request. So all changes of a container
-// without a limit are kept.
+// memoryChangesToSkip marks the changes whose memory request may be dropped. A routine change moves the request a little, to track the
+// usage. Of several routine changes in a row under an unchanged limit, only the last is kept. That is safe because decisions read only the
+// capacity of old memory. Without a limit the request is the capacity, so all changes of such a container are kept.
 func memoryChangesToSkip(changes []Change) []bool {
 	skip := make([]bool, len(changes))
-	began := 0 // the index of the last change of memory if that was routine, and else 0
+	lastRoutine, followsRoutine := 0, false // the index of the last routine change, and whether memory has not changed since
 	for i := 1; i < len(changes); i++ {
 		from, to := changes[i-1].amount(size.Memory), changes[i].amount(size.Memory)
 		if from == to {
 			continue
 		}
-		if changes[i].MemoryCause != reason.Routine || changes[i].Origin != "" || to.Limit == 0 || to.Limit != from.Limit {
-			began = 0
+		isRoutine := changes[i].MemoryCause == reason.Routine && changes[i].Origin == ""
+		keepsLimit := to.Limit != 0 && to.Limit == from.Limit
+		if !isRoutine || !keepsLimit {
+			followsRoutine = false
 			continue
 		}
-		for j := began; began > 0 && j < i; j++ {
+		for j := lastRoutine; followsRoutine && j < i; j++ {
 			skip[j] = true
 		}
-		began = i
+		lastRoutine, followsRoutine = i, true
 	}
 	return skip
 }
 
-// replicaChangesToKeep marks the changes of replicas that are kept: those that no frequent falls follow, and each new lowest number.
+// replicaChangesToKeep marks the changes of replicas that are kept: those after which the number does not fall frequently, and each new
+// lowest number.
 func replicaChangesToKeep(changes []Change) []bool {
 	keep := make([]bool, len(changes))
-	var awake int64
+	var lastNonZero int64
 	// Stops and starts are judged apart from the number of replicas while the service runs.
 	markInfrequentChanges(keep, changes, func(c *Change) int64 { return min(c.Size.Replicas, 1) })
 	markInfrequentChanges(keep, changes, func(c *Change) int64 {
-		awake = cmp.Or(c.Size.Replicas, awake)
-		return awake
+		lastNonZero = cmp.Or(c.Size.Replicas, lastNonZero)
+		return lastNonZero
 	})
 	fewest := changes[0].Size.Replicas
 	for i := range changes {
@@ -182,7 +199,8 @@ func markInfrequentChanges(keep []bool, changes []Change, amountOf func(*Change)
 // one refusal (a request rejected for lack of memory) in every six hours.
 func CondenseSignals(signals []Signal) (kept []Signal) {
 	const interval = 6 * time.Hour
-	lastKept := map[bool]time.Time{} // by Kill
+	lastKept := map[bool]time.Time{} // the time of the last kept OOM kill (true) and refusal (false) of the series
+	// continues reports whether signal i belongs to the same series as the signal before it.
 	continues := func(i int) bool {
 		if i == 0 || i == len(signals) {
 			return false

@@ -9,13 +9,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file guesses who has made a past change of a service's size, when neither a cause nor an origin is stored with it (past_author.go).
-// That is the case if the reporting program cannot tell, for sizes that were stored before targets were, and for programs that call Decide
-// with sizes alone.
+// This file guesses who has made a past change of a service's size, when nothing that is stored with the change tells (past_author.go).
+// Usually a change can be matched with a target, which is a size that Tidemark asked for, or the program that reports it has seen who made
+// it. Both may be missing, as for sizes from a time whose targets are not stored, and for programs that call Decide with sizes alone.
 //
 // For example, Tidemark raises a pod in place from 1Gi to 2Gi after an OOM kill, and its replacement starts with 1Gi again. No person has
 // chosen that: the pod fell back to its template. The capacity is the limit, or else the request. An override is a size that a person has
-// set for a time: a pin or a minimum.
+// set for a time: a minimum, or a pin, which fixes the size by hand. History.Signals has the times at which a replica ran out of memory.
 
 // authorGuesser guesses the authors of the changes of one resource. It has to be shown all of them through remember, oldest first.
 type authorGuesser struct {
@@ -29,6 +29,8 @@ type authorGuesser struct {
 	lastAuthor       Author
 }
 
+// guess returns the likeliest author of a change. rc.author() is AuthorUnknown, or AuthorPerson if the change is a raise that no target
+// explains.
 func (g *authorGuesser) guess(rc resourceChange) Author {
 	switch {
 	case !rc.change.TargetsKnown && g.followsOverride(rc):
@@ -51,10 +53,10 @@ func (g *authorGuesser) guess(rc resourceChange) Author {
 // remember records what later guesses need to know about a change, whose author is set.
 func (g *authorGuesser) remember(rc resourceChange) {
 	switch {
-	case rc.author() == AuthorTemplate:
-	case rc.author() != AuthorOverride, rc.to == g.beforeOverride:
+	case rc.author() == AuthorTemplate: // New pods with an old size neither begin nor end an override.
+	case rc.author() != AuthorOverride, rc.to == g.beforeOverride: // No override is under way any more.
 		g.beforeOverride = follow.Amount{}
-	case g.beforeOverride == follow.Amount{}:
+	case g.beforeOverride == follow.Amount{}: // An override begins.
 		g.beforeOverride = rc.from
 	}
 	g.lastAuthor = rc.author()
@@ -64,6 +66,7 @@ func (g *authorGuesser) remember(rc resourceChange) {
 	case AuthorPerson, AuthorUnknown:
 		g.beforeTidemark = follow.Amount{}
 	}
+	// At the first change, start from the amount before it. history.Original is what a person chose before the history begins.
 	if len(g.chosenCapacities) == 0 {
 		g.chosenCapacities, g.ownersCPU = append(g.chosenCapacities, rc.from.Capacity()), cpuFrom(rc.from).atLeast(g.history.Original.cpu())
 	}
@@ -94,8 +97,9 @@ func (g *authorGuesser) isFallback(rc resourceChange) bool {
 	})
 }
 
-// returnsToManifest reports whether a change only takes Tidemark's own changes back. That happens without a target when sizing is turned
-// off, and when an agent that may no longer size a service gives a killed pod the memory of its manifest.
+// returnsToManifest reports whether a change only takes Tidemark's own changes back, so that the service has the size in its manifest
+// again. That happens without a target in two cases. Sizing has been turned off. Or the agent, the program that resizes pods, may no longer
+// size the service, and gives an OOM-killed pod the memory of its manifest.
 func (g *authorGuesser) returnsToManifest(rc resourceChange) bool {
 	if rc.resource == size.Replicas || rc.to != g.beforeTidemark {
 		return false
@@ -136,8 +140,8 @@ func (h *History) isUndone(i int, capacity int64) bool {
 	return false
 }
 
-// guessCPURaise returns the author of a raise of CPU. A raise just after a signal of a CPU shortage is Tidemark's, unless it is larger than
-// any raise that Tidemark would make for a signal: then it is a person's.
+// guessCPURaise returns the author of a raise of CPU. A raise just after a reported shortage of CPU is Tidemark's, unless it is larger than
+// any raise that Tidemark would make for a shortage (eight times, maxGrowth). Then it is a person's.
 func (g *authorGuesser) guessCPURaise(rc resourceChange) Author {
 	at := rc.change.Time
 	followsSignal := slices.ContainsFunc(g.history.Incidents, func(t Incident) bool {
@@ -165,7 +169,8 @@ const (
 // further, a raise to a minimum within its hours, or the return to the amount from before an override.
 func (g *authorGuesser) followsOverride(rc resourceChange) bool {
 	change := rc.resize()
-	if rc.to == g.beforeOverride && !g.isPinnedAt(rc.resource, change.time) { // While a pin lasts, that is an urgent raise or a person's change.
+	// A return to the earlier amount is the end of the override, unless a pin still lasts. Then it is an urgent raise or a person's change.
+	if rc.to == g.beforeOverride && !g.isPinnedAt(rc.resource, change.time) {
 		return true
 	}
 	raisesTo := func(amount int64) bool {
@@ -175,7 +180,7 @@ func (g *authorGuesser) followsOverride(rc resourceChange) bool {
 		amount := pin.Size.Get(rc.resource)
 		reachesDownTo := amount > 0 && amount <= change.to
 		lowersTo := reachesDownTo && change.to < change.from
-		if pin.AtLeast {
+		if pin.AtLeast { // Such a pin only sets a minimum, and never lowers anything.
 			lowersTo = false
 		}
 		goesThere := raisesTo(amount) || lowersTo
@@ -183,7 +188,8 @@ func (g *authorGuesser) followsOverride(rc resourceChange) bool {
 			return true
 		}
 	}
-	times := []time.Time{change.time.Add(-lateResize), change.time, change.time.Add(resizeTime)} // Sizes are dated by another clock.
+	// A change may be applied late, and is dated by another clock. So it may lie a little after or before the hours of a minimum.
+	times := []time.Time{change.time.Add(-lateResize), change.time, change.time.Add(resizeTime)}
 	return slices.ContainsFunc(g.policy.MinHours, func(m Minimum) bool {
 		// The raise has to reach the minimum, and go no further. The minimum may have been added to the policy after the change. If any
 		// raise within its hours were attributed to it, that raise would be reverted when the hours end.

@@ -9,9 +9,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file finds the owner's size, which is the last size that a person chose for a service, and protects what a person has added. The
-// caps on Tidemark's raises count from the owner's size, so a raise back to it is never capped. A raise whose author is unknown may have
-// been a person's, so it lifts the owner's size too. past_budget.go does the same for the memory limit.
+// This file finds the owner's size, which is the last size that a person chose for a service, and protects what a person has added.
+// Tidemark's raises are capped at a multiple of the owner's size, so a raise back to that size is never capped. A raise whose author is
+// unknown may have been a person's, so it lifts the owner's size too. past_budget.go does the same for the memory limit.
+//
+// "Lasting" sizes and changes leave out CPU that was added only for a surge of load. History.Original is the last size that a person chose
+// before the history begins.
 
 // ownersCPU returns the CPU of the owner's size.
 func (f *facts) ownersCPU() CPU {
@@ -19,36 +22,37 @@ func (f *facts) ownersCPU() CPU {
 		return f.cachedOwnersCPU
 	}
 	h := f.history
-	changes, owners := h.lastingChanges(), f.lastingCPU
+	changes, chosen := h.lastingChanges(), f.lastingCPU
 	if len(changes) > 0 {
-		owners = changes[0].cpu()
+		chosen = changes[0].cpu()
 	}
+	// Unless a person is known to have set the oldest size, it may be the result of a scale-down from what the person chose.
 	if len(changes) > 0 && changes[0].Origin != OriginOwner {
-		owners = owners.atLeast(h.Original.cpu())
+		chosen = chosen.atLeast(h.Original.cpu())
 	}
 	for _, change := range changes {
-		if owners.RequestMillis == 0 { // Its first sizes had no CPU.
-			owners = change.cpu()
+		if chosen.RequestMillis == 0 { // The service's first sizes had no CPU request, so start from the first that has one.
+			chosen = change.cpu()
 		}
 	}
 	for rc := range changesOf(changes, size.CPU) {
-		owners = nextOwnersCPU(owners, rc)
+		chosen = nextOwnersCPU(chosen, rc)
 	}
-	f.cachedOwnersCPU = owners
-	return owners
+	f.cachedOwnersCPU = chosen
+	return chosen
 }
 
-// nextOwnersCPU returns the owner's CPU after a change, given that before it.
-func nextOwnersCPU(owners CPU, rc resourceChange) CPU {
+// nextOwnersCPU returns the owner's CPU after a change, given the owner's CPU before that change.
+func nextOwnersCPU(before CPU, rc resourceChange) CPU {
 	switch {
 	case rc.to.Request == 0:
-		return owners
+		return before
 	case rc.author() == AuthorPerson:
 		return cpuFrom(rc.to)
 	case rc.author() == AuthorUnknown && rc.raises():
-		return cpuFrom(rc.to).atLeast(owners)
+		return cpuFrom(rc.to).atLeast(before)
 	default:
-		return owners
+		return before
 	}
 }
 
@@ -63,9 +67,11 @@ func (h *History) ownersMemoryRequest() int64 {
 	return request
 }
 
-// findAdoptions handles a person who has copied the size of a pin or a minimum into the manifest, and makes them the author of that size.
-// The pods have the size already, so the edit is not among the changes. Without this, the end of the pin or minimum would take the service
+// findAdoptions handles a person who has copied the size of an override into the manifest, and makes that person the author of the size. An
+// override is a minimum, or a pin, which is a size set by hand for some time. Without this, the end of the override would take the service
 // below its manifest.
+//
+// The pods have the size already, so the edit is not among the changes. Its time is in Pods.Adopted, by resource.
 func (f *facts) findAdoptions() {
 	for r, at := range f.history.Pods.Adopted {
 		var last resourceChange
@@ -76,14 +82,16 @@ func (f *facts) findAdoptions() {
 			last = rc
 		}
 		if last.change != nil && last.author() == AuthorOverride {
+			// The lasting changes may be a copy of the history's, so write the author into both.
 			last.change.authors[r], f.history.Changes[last.index].authors[r] = AuthorPerson, AuthorPerson
 			f.adoptedRequests[r] = last.to.Request
 		}
 	}
 }
 
-// raisedByOwner forbids for 8 days a scale-down below a request that a person has raised. They may know of load that the usage does not
-// show yet.
+// raisedByOwner returns floors (least amounts) that forbid for 8 days a scale-down below a request that a person has raised. That person
+// may know of load that the usage does not show yet. Only a resource that the policy sizes from its usage or from advice needs such a
+// floor.
 func raisedByOwner(f *facts) (floors []Floor) {
 	h := f.history
 	for _, r := range []size.Resource{size.CPU, size.Memory} {

@@ -26,8 +26,8 @@ type Release struct {
 	Name string
 	// ShortBytes is the highest memory limit at which a replica of it has run out of memory or was about to, or else 0.
 	ShortBytes int64
-	// UsedBytes is the most memory that a replica of it has used while another release was short. If both needed as much, the load may have
-	// caused the shortage, and not that release.
+	// UsedBytes is the most memory that a replica of this release has used while another release was short. If it used as much as the
+	// other release had, the load may have caused the shortage, and the other release is not to blame.
 	UsedBytes int64
 }
 
@@ -66,6 +66,7 @@ func newReleaseLog(h *History) releaseLog {
 			r.end = report.Time
 		}
 		running = running[:0]
+		// newest is the order of the newest release in this report. hasRunLately says that this release also ran within the last 8 days.
 		newest, hasRunLately := 0, false
 		for _, reported := range report.Releases {
 			r := log[reported.Name]
@@ -82,6 +83,7 @@ func newReleaseLog(h *History) releaseLog {
 			r.end, r.rolledBack = time.Time{}, time.Time{}
 			running = append(running, r)
 		}
+		// All releases after the newest running one have been abandoned.
 		for _, r := range ordered[min(newest+1, len(ordered)):] {
 			if hasRunLately && r.rolledBack.IsZero() {
 				r.rolledBack = report.Time
@@ -96,26 +98,26 @@ type abandonedPeriod struct {
 	*release
 
 	from, to time.Time
-	// capacityBefore is the memory capacity before the release. A shortage below it comes from a scale-down, and would hit any release.
+	// capacityBefore is the memory capacity before the release. A shortage at less comes from a scale-down, and would hit any release.
 	capacityBefore int64
 	// othersNeed is the highest ShortBytes or UsedBytes of the releases of that time that were not rolled back.
 	othersNeed int64
 }
 
-// findAbandonedPeriods returns the times in which only abandoned releases ran. A time in which one ran beside others counts too, if it is
-// known to have been short.
+// findAbandonedPeriods returns the times in which only abandoned releases ran. A time in which an abandoned release ran beside others
+// counts too, if that release is known to have been short. Each period lasts from one report to the next, so the last report begins none.
 func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPeriod) {
 	for i, report := range h.Releases[:max(0, len(h.Releases)-1)] {
-		var blamed *release
-		isAlone := true
+		var blamed *release // among the abandoned releases of this report, the one that was short at the highest limit
+		areAllAbandoned := true
 		for _, reported := range report.Releases {
 			r := log[reported.Name]
-			isAlone = isAlone && !r.rolledBack.IsZero()
+			areAllAbandoned = areAllAbandoned && !r.rolledBack.IsZero()
 			if !r.rolledBack.IsZero() && (blamed == nil || r.ShortBytes > blamed.ShortBytes) {
 				blamed = r
 			}
 		}
-		if blamed == nil || (blamed.ShortBytes == 0 && !isAlone) {
+		if blamed == nil || (blamed.ShortBytes == 0 && !areAllAbandoned) {
 			continue
 		}
 		before := h.changeAt(blamed.begin.Add(-resizeTime))
@@ -170,7 +172,8 @@ func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 	return nil
 }
 
-// abandonedRaise returns the abandoned release for which a change has raised memory, or nil.
+// abandonedRaise returns the abandoned release for which a change has raised memory, or nil. No release is to blame for a raise by a
+// person, by new pods that started with the size in their template, or for a minimum or a size that was pinned by hand.
 func (f *facts) abandonedRaise(rc resourceChange) *release {
 	if rc.resource != size.Memory || !rc.raises() {
 		return nil
@@ -181,8 +184,9 @@ func (f *facts) abandonedRaise(rc resourceChange) *release {
 	return f.abandonedAt(rc.change.Time, rc.from.Capacity())
 }
 
-// forgetAbandonedReleases takes the signals, incidents and peaks that only abandoned releases have caused out of the history. It marks
-// their raises with AuthorOverride. Those are then treated like a pin that has ended, so the size from before comes back at once.
+// forgetAbandonedReleases takes the OOM kills, other shortages and peaks that only abandoned releases have caused out of the history. It
+// marks their raises with AuthorOverride, the author of a size that a person has set for a limited time. Such a size is reverted when
+// nothing asks for it any more, so the size from before the release comes back at once.
 func (f *facts) forgetAbandonedReleases() {
 	h := f.history
 	if len(h.Releases) < 2 {
@@ -204,7 +208,7 @@ func (f *facts) forgetAbandonedReleases() {
 	drop(&h.NearLimit, isAbandoned)
 	drop(&h.Incidents, func(t Incident) bool {
 		had := h.changeAt(t.Time)
-		// These kinds are crashes, evictions and thrashing.
+		// The kinds up to IncidentThrashing are those that a lack of memory can cause: crashes, evictions and thrashing.
 		return t.Kind <= IncidentThrashing && f.abandonedAt(t.Time, had.capacity(size.Memory)) != nil
 	})
 	for rc := range changesOf(h.Changes, size.Memory) {
@@ -221,8 +225,8 @@ func (f *facts) cutAbandonedPeaks() {
 	h := f.history
 	h.OlderUsage, h.Usage = slices.Clone(h.OlderUsage), slices.Clone(h.Usage)
 	// Outside the periods, the highest value may be a wrong measurement. Such a value is ignored as long as it is the only one, but copying
-	// it into other slots would make it count. So resident is the second highest value.
-	var highest, resident, cache int64
+	// it into other slots would make it count. So the slots are lowered to the second highest value.
+	var highest, secondHighest, cache int64
 	cut := map[*Slot]int64{} // the slots to lower, each with the least that it may be lowered to
 	for _, slots := range [][]Slot{h.OlderUsage, h.Usage} {
 		for i := range slots {
@@ -233,13 +237,14 @@ func (f *facts) cutAbandonedPeaks() {
 			if j := slices.IndexFunc(f.abandonedPeriods, overlaps); j >= 0 {
 				cut[slot] = f.abandonedPeriods[j].othersNeed
 			} else {
-				highest, resident = max(highest, slot.MemoryBytes), max(resident, min(highest, slot.MemoryBytes))
+				highest, secondHighest = max(highest, slot.MemoryBytes), max(secondHighest, min(highest, slot.MemoryBytes))
 				cache = max(cache, slot.CacheBytes)
 			}
 		}
 	}
 	for slot, least := range cut {
-		slot.MemoryBytes, slot.CacheBytes = min(slot.MemoryBytes, max(resident, least)), min(slot.CacheBytes, cache)
+		slot.MemoryBytes, slot.CacheBytes = min(slot.MemoryBytes, max(secondHighest, least)), min(slot.CacheBytes, cache)
+		// With no usage to estimate from, mark the slot's memory as unknown.
 		if slot.MemoryBytes == 0 {
 			slot.MemoryReplicas = 0
 		}
@@ -258,6 +263,9 @@ func rolledBack(d *draft) {
 
 // releaseOf returns the name of the release that a signal came from, for messages. It returns "" if that is unknown, or if the name would
 // not help, because only that release ran, it still runs, and it was not new.
+//
+// The candidates are the releases that ran at the time of the signal, such as an OOM kill. The newest that was short at that limit is
+// named.
 func (f *facts) releaseOf(signal Signal) string {
 	var found *release
 	var candidates int
@@ -293,6 +301,7 @@ func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
 		return
 	}
 	log, running := newReleaseLog(h), h.Releases[len(h.Releases)-1].Releases
+	// Find the later release that was short at the highest limit. Among equals the earliest wins, as the ones after it inherit its need.
 	neediest := log[running[0].Name]
 	for _, r := range log {
 		isLater := r.order > log[running[0].Name].order && r.rolledBack.IsZero()
@@ -305,10 +314,10 @@ func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
 	if len(earlier) == 0 {
 		return
 	}
-	alone := *h
-	alone.Releases = append(slices.Clip(h.Releases), RunningReleases{h.Now, earlier})
+	afterRollback := *h
+	afterRollback.Releases = append(slices.Clip(h.Releases), RunningReleases{h.Now, earlier})
 	capacity := func(d *Decision) int64 { return max(d.Recommended.MemoryBytes, d.RecommendedLimits.MemoryBytes) }
-	if needed := capacity(new(decide(p, &alone, &allStages))); needed < capacity(d) {
+	if needed := capacity(new(decide(p, &afterRollback, &allStages))); needed < capacity(d) {
 		d.EarlierReleases.MemoryBytes = needed
 		for _, r := range earlier {
 			d.EarlierReleases.Names = append(d.EarlierReleases.Names, r.Name)

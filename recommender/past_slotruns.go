@@ -11,8 +11,8 @@ import (
 )
 
 // Usage comes in slots of ten minutes. What a slot means depends on the state of the service at that time: which size it had, whether it
-// was OOM-killed, and whether it was still starting. This file walks through the slots, changes and signals together, and yields runs of
-// consecutive slots with that state.
+// was OOM-killed, and whether it was still starting. This file walks through the slots, the changes of size and the signals (OOM kills and
+// requests rejected for lack of memory) together, and yields runs of consecutive slots with that state.
 
 // A service is taken to be busy starting for half an hour, and then for as long as CPU is at its limit, but not for more than a day.
 // If that CPU counted as load, the service would be resized for it, which may restart it and cause the next peak. Times are in seconds.
@@ -21,14 +21,14 @@ const (
 	maxStartTime = 24 * 60 * 60
 )
 
-// shortRun is the longest run of a job whose start counts as load. Without its start, little usage would be left of such a run, and it is
-// not a resize that causes that start.
+// shortRun is the longest run of a job whose start counts as load. If the first half hour of such a job were ignored, little of its usage
+// would be left. Counting it is safe, because the job starts anyway, and not because it was resized.
 const shortRun = 2 * time.Hour
 
 // slotRun describes a service during some consecutive slots.
 type slotRun struct {
 	cpuLimit        int64 // the CPU limit at the end: the request if limits are unknown, and 0 if there is none
-	mostCPU         int64 // the highest CPU usage that is plausible for a replica of this size
+	mostCPU         int64 // the highest CPU usage that is plausible for a replica of this size: 1.1 times its limit or request
 	mostMemory      int64 // the highest memory capacity (the limit, or else the request) that the service had
 	fewestReplicas  int64 // the lowest number of replicas that the service had
 	killed          bool  // a replica was killed
@@ -48,11 +48,11 @@ func (h *History) slotRuns(slots []Slot) iter.Seq2[*slotRun, []Slot] {
 			t.current = h.Changes[0]
 		}
 		for slots := slots; len(slots) > 0; {
-			same := t.enter(slots)
-			if !yield(&t.slotRun, slots[:same]) {
+			length := t.enter(slots)
+			if !yield(&t.slotRun, slots[:length]) {
 				return
 			}
-			slots = slots[same:]
+			slots = slots[length:]
 		}
 	}
 }
@@ -75,8 +75,9 @@ func (t *timeline) enter(slots []Slot) int {
 	slot := &slots[0]
 	end := slot.Start + slotSeconds
 	t.mostMemory, t.fewestReplicas, t.killed = t.current.capacity(size.Memory), t.current.Size.Replicas, false
-	happened := t.nextEvent < end
-	if happened {
+	// nextEvent is 0 at first, so the first slot always passes the events before it.
+	hasEvent := t.nextEvent < end
+	if hasEvent {
 		t.passEvents(end)
 	}
 	t.cpuLimit = t.current.cpuLimit()
@@ -91,9 +92,10 @@ func (t *timeline) enter(slots []Slot) int {
 	isBusy := slot.atLimit(t.cpuLimit)
 	t.starting = !t.isPastStartTime || (isBusy && t.isStillStarting(slot))
 	t.wasBusy = isBusy || slot.CPUReplicas == 0
-	if happened || t.starting {
+	if hasEvent || t.starting {
 		return 1
 	}
+	// Nothing changes until the next event, so the run includes all slots that end by then.
 	return len(slots) - len(slotsFrom(slots, t.nextEvent-slotSeconds+1))
 }
 
@@ -105,7 +107,8 @@ func (t *timeline) isStillStarting(slot *Slot) bool {
 	case slot.Start >= t.lastStart+maxStartTime:
 		return false
 	default:
-		return t.slotsAboveCapacity < 2 // Two slots above the CPU that the service has show that no limit slows its start down.
+		// A start takes this long only if a CPU limit slows it down. Two slots with more usage than the service's CPU rule that out.
+		return t.slotsAboveCapacity < 2
 	}
 }
 
@@ -137,7 +140,8 @@ func (t *timeline) passEvents(end int64) {
 	}
 }
 
-// noteStart records a start if the next change restarts the replicas, or starts a service that had none.
+// noteStart records a start if the change restarts the replicas, or starts a service that had none. The change is the one after t.current.
+// A change of the CPU or memory request is taken for a restart, unless it is known to be made in place.
 func (t *timeline) noteStart(change *Change) {
 	from, to, at := t.current.Size, change.Size, change.Time.Unix()
 	wakes := t.passedChanges == 0 || from.Replicas == 0
@@ -148,13 +152,14 @@ func (t *timeline) noteStart(change *Change) {
 	case wakes && to.Replicas > 0 && t.beginsShortRun():
 		t.lastStart = 0 // The start of a short run counts as load.
 	case !wakes && (to.Replicas == 0 || t.isInPlace(change)):
-		return
+		return // The service stops, or its pods keep running.
 	case wakes, restartsForMemory:
 		t.lastStart = at
 	case from.CPUMillis == to.CPUMillis:
-		return
+		return // No request has changed in a way that restarts a pod.
 	case t.history.traits.FollowsLoad:
-		// Nothing restarts, but the slot with the change had two sizes. Backdate the start, so that only that slot counts as starting.
+		// Under this policy the CPU request tracks the load, and is resized in place. Nothing restarts, but the slot with the change had
+		// two sizes. Backdate the start, so that only that slot counts as starting.
 		t.lastStart = max(t.lastStart, at-minStartTime)
 	default:
 		t.lastStart = at
@@ -163,7 +168,8 @@ func (t *timeline) noteStart(change *Change) {
 }
 
 // isInPlace reports whether the next change is known to have restarted nothing. That is true of temporary CPU, which is added for a surge
-// of load. For pods with a CPU limit, the slots also report each start, so it is true if they report none just after the change.
+// of load and given back afterwards. For pods with a CPU limit, each slot also says whether a replica was starting. A change of such pods
+// was in place if neither of the two slots from the change on says so.
 func (t *timeline) isInPlace(change *Change) bool {
 	isTemporary := change.LastingCPU != CPU{} || change.CPUCause == reason.CPUGivenBack
 	if isTemporary && change.Size.MemoryBytes == t.current.Size.MemoryBytes {

@@ -11,7 +11,8 @@ import (
 // 1Gi to 4Gi for each core, a service that needs 8Gi and 1 core gets 2 cores.
 
 // leastForMemoryPerCore returns the amount that CPU or memory must have to keep their ratio within the range. An amount is 0 if the
-// recommended one is enough. The resources marked in small change too little for a resize, so their present amounts count.
+// recommended one is enough. The argument small marks the resources whose recommended change is too small to be worth a resize. Those will
+// keep their present amounts, so the ratio is computed from these. allowed has the policy's minimum and maximum.
 func (d *draft) leastForMemoryPerCore(small [3]bool, allowed sizeRange) (least size.Size) {
 	perCore, next := d.policy.MemoryPerCoreRange, d.Recommended
 	for _, r := range size.Resources {
@@ -22,6 +23,7 @@ func (d *draft) leastForMemoryPerCore(small [3]bool, allowed sizeRange) (least s
 	if perCore == [2]int64{} || next.CPUMillis == 0 || next.MemoryBytes == 0 {
 		return size.Size{}
 	}
+	// perCore holds the least and the most bytes for each core. The memory calls for some CPU at least, and the CPU for some memory.
 	wanted := size.Size{
 		CPUMillis:   int64(math.Ceil(1000 * float64(next.MemoryBytes) / float64(perCore[1]))),
 		MemoryBytes: int64(min(math.Ceil(float64(next.CPUMillis)/1000*float64(perCore[0])), float64(size.MaxMemoryBytes))),
@@ -32,7 +34,7 @@ func (d *draft) leastForMemoryPerCore(small [3]bool, allowed sizeRange) (least s
 			continue
 		}
 		if fitted < current && float64(current-fitted) < d.policy.MinChange.Down*float64(current) && allowed.contains(r, current) {
-			// What is left of the scale-down is below Policy.MinChange.
+			// The range has cut the scale-down to less than the smallest change that the policy makes, so keep the present amount.
 			fitted = current
 		}
 		least.Set(r, fitted)
@@ -40,8 +42,9 @@ func (d *draft) leastForMemoryPerCore(small [3]bool, allowed sizeRange) (least s
 	return least
 }
 
-// holdForMemoryPerCore returns the target without a scale-down that would leave the range. That happens when CPU and memory should both
-// change, but a guardrail such as a cool-down holds one of them. The platform would undo the scale-down of the other.
+// holdForMemoryPerCore takes the size that is about to be applied, and returns it without a scale-down that would leave the range. That
+// happens when CPU and memory should both change, but one of them has to wait, as during a cool-down. The platform would then undo the
+// scale-down of the other. So that one waits too, and reports the same reason (d.heldBy).
 func (d *draft) holdForMemoryPerCore(target size.Size) size.Size {
 	perCore := d.policy.MemoryPerCoreRange
 	if perCore == [2]int64{} || target.CPUMillis == 0 {

@@ -15,9 +15,13 @@ import (
 // highest of what the policy's rule computes from the usage and of the floors, each of which is the least for one cause, such as a past OOM
 // kill. For example, a need of 730Mi becomes 768Mi under a policy with steps of 128Mi. A service that has 800Mi keeps that if the policy
 // makes no changes of less than 10 %.
+//
+// A pin is a size that a person has set by hand. Temporary CPU is added for a surge of load and given back afterwards, and the lasting size
+// is the size without it. A request that "follows the load" is resized often and in place, to track the recent usage.
 
-// fitNeed sets the recommended size: the need within the policy's bounds, rounded to its steps. It also sets the recommended limits and the
-// adjustments, and adds the reasons.
+// fitNeed sets the recommended size. It rounds the need to the policy's steps, within the policy's bounds. It then corrects each resource
+// in two cases: the ratio of memory to CPU would leave the policy's range, or the change is too small to be worth a resize. Last, it sets
+// the recommended limits, and records the cause of each change (d.Adjustments) and the explanations for people.
 func (d *draft) fitNeed() {
 	allowed := d.policy.bounds()
 	if d.ruleNeed.MaxReplicas > 0 {
@@ -46,9 +50,11 @@ func (d *draft) fitNeed() {
 		if d.Adjustments[r].Cause == reason.CPUGivenBack {
 			d.addReason(r, reason.CPUGivenBack, "it gives back temporary CPU that it no longer needs")
 		}
-		if least := allowed.low.Get(r); least > d.Need.Get(r) && d.Recommended.Get(r) >= least {
-			d.listFloor(r, least, Reason{reason.PolicySize, d.policy.describeMin(r, least)}, time.Time{})
+		// If the policy's minimum gives the service more than it needs, show that minimum among the floors.
+		if minimum := allowed.low.Get(r); minimum > d.Need.Get(r) && d.Recommended.Get(r) >= minimum {
+			d.listFloor(r, minimum, Reason{reason.PolicySize, d.policy.describeMin(r, minimum)}, time.Time{})
 		}
+		// Here a step is the rule's calculation for this resource, in words. It is the reason for a change that no floor has explained.
 		if step := d.step(r); step != nil {
 			if !d.explained[r] && d.Recommended.Get(r) != d.Current.Get(r) {
 				d.addReason(r, d.ruleCause(r), step.Text)
@@ -61,16 +67,17 @@ func (d *draft) fitNeed() {
 				Value{"needed_" + unit, float64(d.Need.Get(r))}, Value{"recommended_" + unit, float64(d.Recommended.Get(r))})
 		}
 	}
-	hasChange := d.Recommended != d.Current || d.changes(size.CPU)
+	hasChange := d.Recommended != d.Current || d.changes(size.CPU) // The CPU limit may change without its request.
 	if d.State == StateNoData && hasChange {
 		d.State = StateOK
 	}
+	// The reasons why the service gets less than it needs matter most, so they come first.
 	if len(d.limited) > 0 {
 		d.State, d.Reasons = StateLimited, append(d.limited, d.Reasons...)
 	}
 }
 
-// fineBelowSteps is the number of steps below which rounding a request up to the next one may add a quarter or more.
+// fineBelowSteps says when a request counts as small: below four steps, rounding it up to the next step may add a quarter or more.
 const fineBelowSteps = 4
 
 // policyForNeed returns the policy by which the need is rounded. That has fine steps if the CPU request falls to only a few ordinary steps.
@@ -155,7 +162,8 @@ func (d *draft) skipsMinChange(r size.Resource, allowed sizeRange) bool {
 	}
 }
 
-// adjustment describes the recommended change of a resource.
+// adjustment describes the recommended change of a resource. Its cause is the first of these that applies: a pin or a minimum, the end of
+// temporary CPU, a floor that asks for a raise, and the rule.
 func (d *draft) adjustment(r size.Resource) Adjustment {
 	if !d.changes(r) {
 		return Adjustment{}
@@ -185,6 +193,7 @@ func (d *draft) givesCPUBack() bool {
 // overrideCause returns the reason code for a change that a pin or a minimum causes, by beginning or by ending. For other changes it
 // returns "". The code is stored with the target, so that later decisions can tell who has made the change.
 func (d *draft) overrideCause(r size.Resource) string {
+	// If the policy couples CPU and memory, a pin or a minimum for one of them is also the cause of the change of the other.
 	moving := d.policy.movingWith(r)
 	if i := slices.IndexFunc(moving, d.isReverting); i >= 0 && !d.isUrgent(r) {
 		return d.endCode(moving[i])
@@ -201,7 +210,7 @@ func (d *draft) overrideCause(r size.Resource) string {
 		case floor == nil, !reason.IsOverride(floor.Cause.Code):
 		case other != r && d.isUrgent(r): // The urgent raise of r may be what has moved both coupled resources.
 		case floor.Cause.Code == reason.Pinned && d.pins[other].Restores:
-			return reason.OwnersSize
+			return reason.OwnersSize // The pin comes from `tidemark undo`, and what it adds stays as a size that a person chose.
 		default:
 			return floor.Cause.Code
 		}

@@ -8,18 +8,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Contender is one of the ways to size services that a backtest compares, such as a policy or a simple baseline.
+// Contender is one of the ways to size services that a backtest compares, such as a policy or a simple baseline. A backtest replays the
+// recorded usage of a service, which is one container of a workload, and asks the contender for its size as time passes.
 type Contender struct {
 	Name   string
-	Params map[string]any
-	New    func(service *Service) Sizing
+	Params map[string]any                // only shown in the results
+	New    func(service *Service) Sizing // returns the function that is asked for the size of this service
 
 	// MemoryLimitRatio, if it is not 0, gives a service whose limits are unknown a memory limit of so many times its first request.
 	MemoryLimitRatio float64
-	// Guaranteed makes such a service a pod whose limits equal its requests. Its CPU limit throttles it, and it gets temporary CPU.
+	// Guaranteed gives such a service limits that equal its requests. Its CPU limit then throttles it, and a policy may add CPU for the
+	// duration of a surge.
 	Guaranteed bool
 
-	policies Policies // decide the limits, if the contender sizes as the server does
+	policies Policies // set by ByPolicy and ByRule, so that the policy decides the limits too; nil for the baselines
 }
 
 // Play replays a service. With [ByPolicy] and [ByRule], limits change as the server decides. With other contenders, they keep
@@ -27,6 +29,7 @@ type Contender struct {
 func (c Contender) Play(service *Service) Track {
 	if (c.MemoryLimitRatio > 0 || c.Guaranteed) && !service.Limits.Known {
 		limited := *service
+		// The first size is the one that was provisioned, or else the peak of the first day (warmupSeconds).
 		first := service.firstSize(service.Samples[0].Time - service.Samples[0].Seconds + warmupSeconds)
 		limited.Limits = size.Limits{Known: true, MemoryBytes: int64(math.Ceil(c.MemoryLimitRatio * float64(first.MemoryBytes)))}
 		if c.Guaranteed {
@@ -61,7 +64,7 @@ func ByRule(name string, params map[string]any, rule recommender.Rule, policies 
 	})
 }
 
-// Window gives a service the highest use of the past hours and 15 % more: what most people write first.
+// Window is the baseline that most people write first: it gives a service its highest usage in the past length of time, and 15 % more.
 func Window(name string, length time.Duration, policies Policies) Contender {
 	const margin = 1.15
 	return Contender{Name: name, Params: map[string]any{"window_seconds": length.Seconds(), "margin": margin}, New: func(service *Service) Sizing {
@@ -76,7 +79,8 @@ func Window(name string, length time.Duration, policies Policies) Contender {
 	}}
 }
 
-// Static gives a service twice its mean use, once and for all. Nobody knows that mean beforehand.
+// Static is a baseline that gives a service twice its mean usage over the whole recording, and never changes that. It has an advantage over
+// a real owner, who cannot know that mean beforehand.
 func Static(name string, policies Policies) Contender {
 	const multiple = 2
 	return Contender{Name: name, Params: map[string]any{"multiple_of_mean": multiple}, New: func(service *Service) Sizing {
@@ -95,7 +99,8 @@ func Static(name string, policies Policies) Contender {
 	}}
 }
 
-// atLeast returns a size with the amounts that are known, but no less than the policy allows.
+// atLeast returns a size with the given amounts, raised to the policy's minimum. An amount of 0 is unknown and stays 0, which tells the
+// replay to leave that resource as it is.
 func atLeast(least size.Size, cpu, memory float64) size.Size {
 	var s size.Size
 	if cpu > 0 {

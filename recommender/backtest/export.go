@@ -23,6 +23,7 @@ import (
 const (
 	unknownResource size.Resource = -1
 
+	// These are parts of error messages.
 	nameTheResource = "does not say what it measures: pass it to `tidemark backtest` as --cpu-usage FILE (in cores) or " +
 		"--memory-usage FILE (in bytes)"
 	aggregate = "query one series for each service, such as sum by (namespace, workload) (...)"
@@ -37,12 +38,12 @@ var (
 	memoryMetric  = regexp.MustCompile(`memory_(working_set_bytes|usage_bytes|rss)|resident_memory_bytes|^mem_bytes$`)
 )
 
-// export reads a file of time series, each about one resource of one service.
+// export reads one exported file. Each time series in it is about one resource of one service.
 type export struct {
 	path     string
-	resource size.Resource // as the user says
-	samples  *sorter
-	seen     map[seriesKey]bool
+	resource size.Resource      // what the user says that the file measures, or unknownResource
+	samples  *sorter            // collects the rows of all files, and groups them by service
+	seen     map[seriesKey]bool // the series so far, to detect a second one for the same service and resource
 }
 
 type seriesKey struct {
@@ -73,7 +74,8 @@ func (e *export) identify(labels map[string]string) (seriesKey, error) {
 	return key, nil
 }
 
-// serviceName returns the name that the labels of a series give, or nothing if that is not clear.
+// serviceName derives a name such as prod/orders from the labels of a series, or returns "" if they are ambiguous. If there is only one
+// label besides the metric's name and the namespace, its value is the name. Among several, the label workload or service is used.
 func serviceName(labels map[string]string) string {
 	others := maps.Clone(labels)
 	delete(others, "__name__")
@@ -84,7 +86,7 @@ func serviceName(labels map[string]string) string {
 		return cmp.Or(namespace, "total")
 	case len(others) == 1:
 		name = slices.Collect(maps.Values(others))[0]
-	case others["pod"] == "": // on the series of a pod, "service" is the one that was scraped
+	case others["pod"] == "": // On the series of a single pod, "service" names the Kubernetes Service that Prometheus has scraped.
 		name = cmp.Or(others["workload"], others["service"])
 	}
 	if name == "" || namespace == "" || strings.Contains(name, "/") {
@@ -95,10 +97,10 @@ func serviceName(labels map[string]string) string {
 
 // readGrafana reads a table with the time and a column for each series.
 func (e *export) readGrafana(t *csvfile.Table) error {
-	at := t.Require("time")
+	timeColumn := t.Require("time")
 	keys := make([]seriesKey, len(t.Header))
 	for column, legend := range t.Header {
-		if column == at || legend == "" {
+		if column == timeColumn || legend == "" {
 			continue
 		}
 		var err error
@@ -107,7 +109,7 @@ func (e *export) readGrafana(t *csvfile.Table) error {
 		}
 	}
 	for t.Next() {
-		empty := newRow(t.Time(at), t.Line())
+		empty := newRow(t.Time(timeColumn), t.Line())
 		for column, key := range keys {
 			if key.service == "" || t.Missing(column) {
 				continue
@@ -131,6 +133,8 @@ func (e *export) readGrafana(t *csvfile.Table) error {
 	return t.Err()
 }
 
+// legendLabels returns the labels in the title of a column, such as metric{namespace="prod"}. Any other title is taken for a service's
+// name.
 func legendLabels(legend string) map[string]string {
 	parts := seriesLegend.FindStringSubmatch(legend)
 	if parts == nil {
@@ -178,6 +182,8 @@ func (e *export) readPrometheus(file *csvfile.File) error {
 	return err
 }
 
+// readObject reads the response or its member "data", whose keys get the prefix "data.". It decodes one series at a time, so that a large
+// response need not fit into memory.
 func (e *export) readObject(file *csvfile.File, decoder *json.Decoder, prefix string) error {
 	return forEach(decoder, '{', func() error {
 		key, err := decoder.Token()
@@ -190,7 +196,7 @@ func (e *export) readObject(file *csvfile.File, decoder *json.Decoder, prefix st
 			return e.readObject(file, decoder, "data.")
 		case "data.result":
 			err := forEach(decoder, '[', func() error {
-				file.BeginRecord()
+				file.BeginRecord() // The file limits the length of a record. Let that limit count for each series separately.
 				return e.readSeries(decoder)
 			})
 			if err == nil && len(e.seen) == 0 {
@@ -228,7 +234,7 @@ func forEach(decoder *json.Decoder, open json.Delim, read func() error) error {
 func (e *export) readSeries(decoder *json.Decoder) error {
 	var series struct {
 		Metric map[string]string
-		Values [][2]json.RawMessage // a number and a string
+		Values [][2]json.RawMessage // the Unix time as a number, and the value as a string
 	}
 	if err := decoder.Decode(&series); err != nil || len(series.Values) == 0 {
 		return cmp.Or(err, errNotRangeQuery)

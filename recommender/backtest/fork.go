@@ -12,10 +12,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Fork asks what would have happened if a policy had taken a live service over at some time in the past. It holds the service's history and
-// that time. Unlike a recording, the history has the sizes, signals and throttling that really happened. Changes take effect at once.
+// Fork asks what would have happened if a policy had taken over a live service at some time in the past. It holds the service's history and
+// that time. Unlike a recording of usage alone, the history has the sizes, OOM kills and throttling that really happened. Simulated changes
+// take effect at once.
+//
+// Usage comes in slots of ten minutes, with the amounts of the busiest replica. A signal is an OOM kill, or a request that the service
+// rejected for lack of memory. An incident is another event that shows a shortage, such as an eviction.
 type Fork struct {
-	Past *recommender.History // with at least one change; the first also holds for earlier usage
+	Past *recommender.History // It must have at least one size in Changes. The first size also counts for the usage before it.
 	At   time.Time            // the start of a slot
 }
 
@@ -42,6 +46,7 @@ func (f Fork) Actual() ServiceResult {
 // is an OOM kill too, or is throttled. Replicas follow the record until the policy changes them.
 func (f Fork) Play(ctx context.Context, policy *recommender.Policy) (ServiceResult, error) {
 	b := f.branch()
+	// The replay calls sizing at each evaluation. Once the context has ended, it keeps the size, so that the rest passes quickly.
 	b.sizing = func(h *recommender.History) target {
 		if ctx.Err() != nil {
 			return target{allocation: b.current()}
@@ -50,7 +55,7 @@ func (f Fork) Play(ctx context.Context, policy *recommender.Policy) (ServiceResu
 		b.ownsReplicas = b.ownsReplicas || wanted.size.Replicas != h.Current.Replicas
 		return wanted
 	}
-	first := len(b.history.Changes) - 1
+	first := len(b.history.Changes) - 1 // the size at the fork
 	for _, slot := range f.Past.Since(f.At) {
 		if actual, ok := f.point(slot); ok {
 			b.playSlot(slot, &actual)
@@ -65,7 +70,7 @@ func (f Fork) changeAt(at int64) int {
 	return max(0, sort.Search(len(f.Past.Changes), func(i int) bool { return f.Past.Changes[i].Time.Unix() > at })-1)
 }
 
-// point returns a slot with the real size at its end, and whether the service was running.
+// point returns the usage of a slot together with the real size at its end, and reports whether the service was running.
 func (f Fork) point(slot recommender.Slot) (Point, bool) {
 	end := min(slot.Start+slotSeconds, f.Past.Now.Unix()+1)
 	had := f.Past.Changes[f.changeAt(end-1)]
@@ -95,14 +100,14 @@ func scoreFork(track Track, kills int64) ServiceResult {
 	return newServiceResult(track, &s)
 }
 
-// branch is the replay of a Fork under way.
+// branch is the simulated service after the fork. The embedded replay has its history, and advances its time.
 type branch struct {
 	replay
 
-	signals      []recordedSignal // that are still to come, oldest first
+	signals      []recordedSignal // the real signals and incidents that are still to come, oldest first
 	points       []Point
 	kills        int64
-	ownsReplicas bool // the policy has changed them
+	ownsReplicas bool // the policy has changed the number of replicas, which no longer follows the real one
 	overLimit    bool // usage was above the memory limit in the slot before; slots in a row count as one OOM kill
 }
 
@@ -118,12 +123,14 @@ func (f Fork) branch() *branch {
 	h.Usage = slices.Clone(f.Past.Usage[:len(f.Past.Usage)-len(f.Past.Since(f.At))])
 	h.Changes = slices.Clone(f.Past.Changes[:f.changeAt(f.At.Unix())+1])
 	last := &h.Changes[len(h.Changes)-1]
-	if last.Time.After(f.At) { // usage was backfilled
+	if last.Time.After(f.At) { // Imported usage goes back further than the first known size.
 		last.Time = f.At
 	}
 	h.Current, h.Limits, h.Original = last.Size, last.Limits, f.Past.Original
 	h.Starts, h.OlderStart = f.Past.Starts, slices.Clone(f.Past.OlderStart)
 	h.Autoscaler, h.MissingSeries, h.Pods, h.Settings = f.Past.Autoscaler, f.Past.MissingSeries, f.Past.Pods, f.Past.Settings
+	// add handles a real event about memory, which repeat appends to the simulated history. An event from before the fork is appended now.
+	// A later one waits for its time, and is then appended unless the simulated service has more memory.
 	add := func(signal recommender.Signal, repeat func(recommender.Signal)) {
 		signal.MemoryBytes = f.Past.MemoryAt(signal)
 		if signal.Time.Before(f.At) {
@@ -143,6 +150,7 @@ func (f Fork) branch() *branch {
 			b.signals = append(b.signals, recordedSignal{incident.Time, func() bool { return b.repeatCPU(incident) }})
 			continue
 		}
+		// The remaining incidents go through add too, so each is wrapped in a signal. Without an amount, add looks up the real limit.
 		signal := recommender.Signal{Time: incident.Time}
 		if incident.Kind != recommender.IncidentThrashing { // Only for thrashing is the incident's MemoryBytes a limit.
 			add(signal, func(recommender.Signal) { h.Incidents = append(h.Incidents, incident) })
@@ -170,7 +178,8 @@ func (b *branch) playSignals(until int64) {
 	b.advance(until)
 }
 
-// exceeds reports whether a simulated limit is higher than that of a signal. Reporters round limits.
+// exceeds reports whether a simulated limit is more than about 1 % above the limit in a signal. The programs that report signals round
+// limits.
 func exceeds(simulated, reported int64) bool { return simulated-simulated/100 > reported }
 
 // repeatMemory records a real signal about memory in the simulated history, and reports whether it has. It does not if the simulated
@@ -189,20 +198,20 @@ func (b *branch) repeatMemory(signal recommender.Signal, record func(recommender
 }
 
 // repeatCPU is like repeatMemory, for a shortage of CPU.
-func (b *branch) repeatCPU(signal recommender.Incident) bool {
+func (b *branch) repeatCPU(incident recommender.Incident) bool {
 	h := &b.history
-	has := cmp.Or(h.Limits.CPUMillis, h.Current.CPUMillis)
-	switch signal.Kind {
-	case recommender.IncidentNearCPULimit: // It names the usage, which no limit has hidden.
-		return b.detect(signal.Time.Unix(), signal.CPUMillis)
-	case recommender.IncidentStarved:
-		has = h.Current.CPUMillis
+	simulated := cmp.Or(h.Limits.CPUMillis, h.Current.CPUMillis)
+	switch incident.Kind {
+	case recommender.IncidentNearCPULimit: // Its amount is the true demand, so test that against the simulated limit.
+		return b.detect(incident.Time.Unix(), incident.CPUMillis)
+	case recommender.IncidentStarved: // The node was busy, so the request mattered and not the limit.
+		simulated = h.Current.CPUMillis
 	}
-	if exceeds(has, signal.CPUMillis) {
+	if exceeds(simulated, incident.CPUMillis) {
 		return false
 	}
-	signal.Time, signal.CPUMillis = signal.Time.Truncate(time.Second), has
-	h.Incidents = append(h.Incidents, signal)
+	incident.Time, incident.CPUMillis = incident.Time.Truncate(time.Second), simulated
+	h.Incidents = append(h.Incidents, incident)
 	return true
 }
 
@@ -211,12 +220,14 @@ func (b *branch) repeatCPU(signal recommender.Incident) bool {
 func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	h := &b.history
 	b.playSignals(slot.Start)
-	// Under the real CPU limit or a higher one, the record says what happened.
+	// Throttling has to be simulated only under a lower CPU limit than the real one. Otherwise the record says what happened.
 	hasLessCPU := h.Limits.CPUMillis > 0 && h.Limits.CPUMillis < cmp.Or(actual.Limits.CPUMillis, math.MaxInt64)
 	var cpu servedCPU
 	if hasLessCPU && actual.Sample.CPUKnown && h.Current.Replicas > 0 {
 		demand := actual.Sample
-		if !b.ownsReplicas { // They follow the record only at the end of the slot.
+		// The simulated number of replicas catches up with the real one only at the end of the slot. Until then, give each simulated
+		// replica the load of a real one.
+		if !b.ownsReplicas {
 			demand.CPUMillis = float64(slot.CPUMillis * h.Current.Replicas)
 		}
 		cpu = b.serveCPU(demand, b.playSignals)
@@ -226,6 +237,7 @@ func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	point := Point{actual.Sample, h.Current, b.wanted.size, h.Limits, cpu.shortSeconds}
 	b.points = append(b.points, point)
 
+	// Spread the real usage over the simulated number of replicas.
 	growth := float64(h.Current.Replicas) / float64(actual.Size.Replicas)
 	slot.CPUMillis, slot.MemoryBytes = int64(float64(slot.CPUMillis)/growth), int64(float64(slot.MemoryBytes)/growth)
 	slot.CPUPeakMillis = int64(float64(slot.CPUPeakMillis) / growth)
@@ -239,11 +251,12 @@ func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	}
 	h.Usage = append(h.Usage, slot)
 
-	// The real service survived this usage, so the simulated one can only be OOM-killed if it has less memory, or the real one had no
-	// limit. If the limits are unknown, the request stands for the limit, unless the real usage was above the real request and so disproves
-	// that.
+	// The real service survived this usage. So the simulated one can be OOM-killed only if it has less memory, or if the real one had no
+	// limit.
 	hasLess := point.capacity(size.Memory) < actual.capacity(size.Memory) || actual.memoryLimit() == 0
-	overLimit := hasLess && (point.Limits.Known || !actual.killed()) && b.checkMemory(&point)
+	// If the limits are unknown, the request stands for the limit. Real usage above the real request shows that this would be wrong.
+	isLimitCredible := point.Limits.Known || !actual.killed()
+	overLimit := hasLess && isLimitCredible && b.checkMemory(&point) // checkMemory also adds the OOM kill to the history.
 	if overLimit && !b.overLimit {
 		b.kills++
 	}

@@ -12,23 +12,23 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Service is what a service was given and what it used.
+// Service is the recording of one container of a workload, with all its replicas: the size that it was given, and what it used.
 type Service struct {
 	Name        string
 	Labels      map[string]string // what policies match, besides the name
-	Provisioned size.Size         // what each replica had; 0 is not known
-	Limits      size.Limits       // beside Provisioned
-	Container   string            // if Name ends with a colon and this, the service is a sidecar
+	Provisioned size.Size         // the requests of each replica; 0 means unknown
+	Limits      size.Limits       // the limits that go with those requests
+	Container   string            // the container's name; a sidecar's Name ends with it, as in prod/orders:istio-proxy
 	Samples     []Sample          // oldest first
 	// RecordingEnd is the time of the newest sample of any service, if the recording is read from files.
 	RecordingEnd int64
 
-	Pods     recommender.Pods      // beside what the labels say
-	Settings []recommender.Setting // of its engine
+	Pods     recommender.Pods      // facts about its pods, in addition to those in Labels
+	Settings []recommender.Setting // the memory that its program is configured to use, such as a heap size
 
-	// Behave, if set, says what the service uses in place of a recorded sample, given the size that it has and since when it
-	// runs with it. So use can depend on the size.
-	Behave func(recorded Sample, has size.Size, started int64) Sample
+	// Behave lets usage depend on the size, as for a cache that fills its memory. If it is set, its result replaces each recorded sample.
+	// It gets the simulated size, and the Unix time of the last restart.
+	Behave func(recorded Sample, current size.Size, started int64) Sample
 }
 
 // Sample is what a service used on average over an interval, all replicas together.
@@ -50,7 +50,7 @@ func (s *Sample) use(r size.Resource) (amount float64, known bool) {
 	return s.MemoryBytes, s.MemoryKnown
 }
 
-// Source is a recording. It is read from the beginning with each loop. An error comes last.
+// Source yields the services of a recording. Each loop over it reads the files anew. After an error it yields nothing more.
 type Source = iter.Seq2[*Service, error]
 
 // quantities describes amounts in files, by resource: CPU is in cores, memory in bytes.
@@ -132,6 +132,7 @@ func (f Files) read(ctx context.Context, samples *sorter) error {
 			}
 		}
 	}
+	// If no service has used even 1 MiB in a recording of a day or more, the numbers are in another unit, such as GiB.
 	if peak := samples.peakMemory; peak > 0 && peak < minMemoryBytes && samples.longestSpan >= warmupSeconds {
 		return fmt.Errorf("%s: the highest memory usage is %g bytes: memory is in bytes, unless each value has a unit such as 2Gi",
 			strings.Join(slices.Concat(f.Usage, f.Memory), ", "), peak)
@@ -155,6 +156,7 @@ func readFile(ctx context.Context, path string, resource size.Resource, samples 
 	if jsonObject.Match(file.Head) {
 		return export.readPrometheus(file)
 	}
+	// A usage file has the column service. A table with the column time and without the columns for amounts is from Grafana.
 	table, err := file.Table("service")
 	if err != nil {
 		if table, timeErr := file.Table("time"); timeErr == nil && table.Column("cpu_cores", "mem_bytes") < 0 {
@@ -172,9 +174,11 @@ func readFile(ctx context.Context, path string, resource size.Resource, samples 
 }
 
 func readRows(t *csvfile.Table, samples *sorter) error {
-	name, at := t.Require("service"), t.Require("ts_unix", "timestamp", "time", "ts")
+	name, timeColumn := t.Require("service"), t.Require("ts_unix", "timestamp", "time", "ts")
 	columns := [2]int{t.Column("cpu_cores"), t.Column("mem_bytes", "memory_bytes")}
-	if columns[0] < 0 || columns[1] < 0 && slices.ContainsFunc(t.Header, mayBeMemory) { // A misspelled column must not pass for none.
+	// Column returns -1 for a missing column, and Require reports that as an error. A file may have only CPU. But if some column looks
+	// like memory, its name is probably misspelled, and ignoring it would silently drop the memory usage.
+	if columns[0] < 0 || (columns[1] < 0 && slices.ContainsFunc(t.Header, mayBeMemory)) {
 		t.Require("cpu_cores")
 		t.Require("mem_bytes", "memory_bytes")
 	}
@@ -183,7 +187,7 @@ func readRows(t *csvfile.Table, samples *sorter) error {
 		if t.Text(name) == "" {
 			t.Fail(name, "write the name of a service, or remove the row if it holds units or totals")
 		}
-		row := newRow(t.Time(at), t.Line())
+		row := newRow(t.Time(timeColumn), t.Line())
 		for r, column := range columns {
 			if amount, ok := t.Amount(column, quantities[r]); ok {
 				row.amounts[r] = amount
@@ -224,7 +228,7 @@ func (s *Service) setSeconds() {
 	}
 	s.Samples[0].Seconds = usual
 	for i, step := range steps {
-		if step > usual+usual/2 {
+		if step > usual+usual/2 { // a gap
 			step = usual
 		}
 		s.Samples[i+1].Seconds = step

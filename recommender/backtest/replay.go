@@ -7,11 +7,12 @@
 // Recorded usage is taken for what the service would have used whatever its size. It is the sum over all replicas: each is
 // taken to use an equal part. The first size is what the owner had provisioned, or else what covers the peak of the first day.
 //
-// The service is taken to have an agent that resizes it in place. A size is a request. A service is OOM-killed above its memory limit,
-// or above its request if the limits are unknown.
+// A service is one container of a workload. Its pods are taken to be resized in place. A size is a request. A service is OOM-killed above
+// its memory limit, or above its request if the limits are unknown.
 //
-// A CPU limit cuts usage off. Demand above it is throttled all the time and lost, and demand below it is never throttled. Signals
-// come from the sources' own detector, so temporary CPU follows half a minute after a shortage begins, also within a sample.
+// A CPU limit cuts usage off. Demand above it is throttled all the time and lost, and demand below it is never throttled. The replay
+// reports shortages of CPU with the same detector as production does. A policy may answer with temporary CPU, which is added for a surge
+// and taken back later. That takes effect half a minute after the shortage begins, also within a sample.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package backtest
@@ -27,10 +28,12 @@ import (
 )
 
 const (
-	slotSeconds       = int64(recommender.SlotLength / time.Second)
+	// The recommender reads usage in slots of ten minutes.
+	slotSeconds = int64(recommender.SlotLength / time.Second)
+
 	evaluationSeconds = 600       // from one routine evaluation to the next
 	changeSeconds     = 300       // until a change takes effect
-	signalSeconds     = 30        // from a shortage to temporary CPU: a scrape, the age of its counters, and a resize in place
+	signalSeconds     = 30        // from a shortage to temporary CPU: the time to scrape the metrics and to resize in place
 	warmupSeconds     = 24 * 3600 // at the beginning, which are not judged
 )
 
@@ -49,9 +52,11 @@ type Point struct {
 	Sample Sample
 	Size   size.Size
 	Wanted size.Size
-	Limits size.Limits // beside Size
+	Limits size.Limits // the limits that go with Size
 
-	cpuShortSeconds int64 // under a CPU limit, how long demand was above the request, which may have risen to Size meanwhile
+	// cpuShortSeconds is how long demand was above the CPU request. It is set only under a CPU limit, where the request may rise within a
+	// sample, so that Size does not tell.
+	cpuShortSeconds int64
 }
 
 // memoryLimit returns the usage above which a replica is OOM-killed, or 0 if it never is.
@@ -73,13 +78,14 @@ type allocation struct {
 	limits size.Limits
 }
 
-// target is an allocation that was asked for, with what a policy has said about its CPU.
+// target is an allocation that was asked for, with the policy's causes. Those are stored with the change, or later decisions would take a
+// raise for a person's.
 type target struct {
 	allocation
 
-	cpu         recommender.Adjustment
-	lastingCPU  recommender.CPU
-	memoryCause string // is stored with the change, or the recommender would take a raise for a person's
+	cpu         recommender.Adjustment // why CPU changes, and whether that is temporary
+	lastingCPU  recommender.CPU        // the CPU without its temporary part
+	memoryCause string                 // the reason code for the change of memory
 }
 
 func decide(policy *recommender.Policy, h *recommender.History) target {
@@ -115,6 +121,7 @@ func play(service *Service, sizing func(*recommender.History) target) Track {
 		points = append(points, point)
 		killed := r.checkMemory(&point)
 		r.advance(sample.Time)
+		// An OOM kill is answered at once, unless advance has just made a routine evaluation at this very time.
 		isJustEvaluated := r.nextEvaluation == sample.Time+evaluationSeconds
 		if killed && !isJustEvaluated {
 			r.evaluate(sample.Time)
@@ -137,7 +144,7 @@ func (s *Service) firstSize(until int64) size.Size {
 			}
 		}
 		switch provisioned := s.Provisioned.Get(r); {
-		case !recorded:
+		case !recorded: // A resource without any usage stays 0, and is not sized.
 		case provisioned > 0:
 			first.Set(r, provisioned)
 		default:
@@ -153,15 +160,15 @@ func (s *Service) firstSize(until int64) size.Size {
 // replay is the state of one simulated service.
 type replay struct {
 	sizing          func(*recommender.History) target
-	throttlingKnown bool // false if Service.Behave may hold CPU back unseen
+	throttlingKnown bool // false if Service.Behave may limit the CPU usage without the replay seeing any throttling
 	detector        recommender.CPUDetector
-	signalled       bool  // the detector has given a signal since the last evaluation
+	signalled       bool  // the detector has reported a shortage of CPU since the last evaluation
 	restarted       int64 // the time of the last change that was not made in place
 	history         recommender.History
-	minutes         []float64 // the highest CPU sample of each minute of the newest slot that has one
-	minute          int64     // the last of them, counted from 1970
+	minutes         []float64 // the highest CPU usage in each minute of the newest slot, for the minutes with a sample
+	minute          int64     // the last of those minutes, counted from 1970
 	nextEvaluation  int64     // when the next routine evaluation is due
-	wanted          target
+	wanted          target    // the result of the last evaluation
 
 	// Only one change is under way at a time. The latest target from the meantime waits until that change has taken effect.
 	change  target
@@ -172,7 +179,8 @@ type replay struct {
 
 func (r *replay) current() allocation { return allocation{r.history.Current, r.history.Limits} }
 
-// playSample lets the time of a sample pass, and records the usage. What happens in its last second comes after it.
+// playSample lets the time of a sample pass, and records the usage. It stops one second before the sample ends, so that a change at that
+// very time counts for the next sample. Under a CPU limit, serveCPU advances through the sample in short steps.
 func (r *replay) playSample(service *Service, sample Sample) Point {
 	isLimited := r.history.Limits.CPUMillis > 0 && sample.CPUKnown
 	if isLimited {
@@ -204,6 +212,7 @@ func (r *replay) advance(until int64) {
 func (r *replay) evaluate(now int64) {
 	h := &r.history
 	h.Now = time.Unix(now, 0).UTC()
+	// Move the slots that are older than 8 days out of Usage, as the server passes those separately.
 	recent := h.Since(h.Now.Add(-recommender.Window))
 	for _, slot := range h.Usage[:len(h.Usage)-len(recent)] {
 		if slot.Starting {
@@ -217,6 +226,7 @@ func (r *replay) evaluate(now int64) {
 			r.wanted.size.Set(resource, h.Current.Get(resource))
 		}
 	}
+	// Temporary CPU does not wait for the usual delay of a change.
 	if r.wanted.cpu.Temporary && h.Limits.CPUMillis > 0 && r.delay > signalSeconds {
 		r.resizeCPUInPlace(now)
 	}
@@ -231,11 +241,13 @@ func (r *replay) resizeCPUInPlace(now int64) {
 	}
 	r.record(now, to)
 	r.change = r.change.withCPUOf(to)
-	if r.change.allocation == to.allocation {
+	if r.change.allocation == to.allocation { // Nothing is left of the change that was under way.
 		r.due, r.waiting = 0, target{}
 	}
 }
 
+// startChange begins a change to the wanted size. If another change is under way, the wanted size waits for it, unless it is the present
+// size or the one that is coming.
 func (r *replay) startChange(now int64, wanted target) {
 	switch {
 	case r.due == 0 && wanted.allocation != r.current():
@@ -291,12 +303,13 @@ func (s *Service) Usage() []recommender.Slot {
 	return r.history.Usage
 }
 
-// observe adds a sample to the slot of its time, as the server does. One that is as long as a slot or longer fills those that it covers.
+// observe adds a sample to the slot of its time, as the server does. A sample that lasts as long as a slot or longer fills all slots that
+// it covers.
 func (r *replay) observe(sample Sample, cpu servedCPU) {
 	sample.CPUMillis = cpu.millis
 	last := sample.Time
 	if sample.Seconds >= slotSeconds {
-		last--
+		last-- // A sample that ends at 10:10 has covered the slot before 10:10, and not the one that begins then.
 	}
 	for at := last - (sample.Seconds-1)/slotSeconds*slotSeconds; at <= last; at += slotSeconds {
 		start := at / slotSeconds * slotSeconds
@@ -312,7 +325,7 @@ func (r *replay) observe(sample Sample, cpu servedCPU) {
 	}
 }
 
-// addToSlot does what the view service_usage does: CPU is the median of the minutes, memory the highest value.
+// addToSlot aggregates a sample as the server's database does: a slot's CPU is the median of its minutes, and its memory the highest value.
 func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 	replicas := r.history.Current.Replicas
 	if sample.CPUKnown {
@@ -326,7 +339,9 @@ func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 		sorted := append(buffer[:0], r.minutes...)
 		slices.Sort(sorted)
 		median := sorted[len(sorted)/2]
-		if sample.Seconds > 60 { // The minutes within such samples vary too, so their median is not the higher of two.
+		// Of two values in the middle, the higher one counts. But a longer sample is a mean over minutes that vary too, so the true median
+		// of the minutes lies between the two.
+		if sample.Seconds > 60 {
 			median = (median + sorted[(len(sorted)-1)/2]) / 2
 		}
 		slot.CPUMillis = int64(math.Ceil(median))
@@ -350,8 +365,9 @@ type servedCPU struct {
 	shortSeconds     int64 // with demand above the request
 }
 
-// serveCPU plays a sample under a CPU limit. It calls advance to let time pass in short steps, as each may end with a signal. The
-// answer to a signal in the last step is left to the next sample, since this one is judged by the size at its end.
+// serveCPU plays a sample under a CPU limit. It calls advance to let time pass in steps of 30 seconds. After each step the detector may
+// report a shortage, which leads to an evaluation at the start of the next step. For the last step, that is in the next sample, because
+// this sample is judged by the size at its end.
 func (r *replay) serveCPU(sample Sample, advance func(until int64)) (served servedCPU) {
 	h := &r.history
 	for from := sample.Time - sample.Seconds; from < sample.Time; from += signalSeconds {
@@ -378,9 +394,9 @@ func (r *replay) serveCPU(sample Sample, advance func(until int64)) (served serv
 // detect shows the detector a replica with a demand for CPU, and reports whether that gave a signal.
 func (r *replay) detect(now, demandMillis int64) bool {
 	h := &r.history
-	has := recommender.CPU{RequestMillis: h.Current.CPUMillis, LimitMillis: h.Limits.CPUMillis}
-	sample := recommender.CPUSample{Time: time.Unix(now, 0).UTC(), Size: has, UsageMillis: min(demandMillis, has.LimitMillis)}
-	if demandMillis > has.LimitMillis {
+	current := recommender.CPU{RequestMillis: h.Current.CPUMillis, LimitMillis: h.Limits.CPUMillis}
+	sample := recommender.CPUSample{Time: time.Unix(now, 0).UTC(), Size: current, UsageMillis: min(demandMillis, current.LimitMillis)}
+	if demandMillis > current.LimitMillis {
 		sample.Throttled = 1
 	}
 	signal, ok := r.detector.Add(sample)
@@ -390,7 +406,7 @@ func (r *replay) detect(now, demandMillis int64) bool {
 	return ok
 }
 
-// checkMemory reports whether the service was killed, as the sample did not fit into its memory.
+// checkMemory reports whether the sample did not fit into the service's memory, and if so adds an OOM kill to the history.
 func (r *replay) checkMemory(point *Point) bool {
 	killed := point.killed()
 	if killed {

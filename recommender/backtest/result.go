@@ -8,23 +8,24 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Result is how well the services of one recording were sized. Numbers about a resource that was not recorded are absent.
+// Result is how well one way of sizing has done for the services of one recording, in a replay of their usage. Numbers about a resource
+// that was not recorded are nil.
 type Result struct {
-	Source      string         `json:"source"`
-	Recommender string         `json:"recommender"`
+	Source      string         `json:"source"`      // the name of the recording
+	Recommender string         `json:"recommender"` // the name of the way of sizing
 	Params      map[string]any `json:"params"`
 	Services    int            `json:"services"`
 	ServiceDays float64        `json:"service_days"`
 
-	// The share of the size that lay idle: the mean over the samples of a service, and of that the mean and the median over the
-	// services.
+	// Slack is the share of the request that was idle. It is first averaged over the samples of each service. These fields are the mean and
+	// the median of that over the services.
 	CPUSlack          *float64 `json:"cpu_slack"`
 	MemorySlack       *float64 `json:"mem_slack"`
 	CPUSlackMedian    *float64 `json:"cpu_slack_median"`
 	MemorySlackMedian *float64 `json:"mem_slack_median"`
-	MemoryLimitSlack  *float64 `json:"mem_limit_slack"` // the mean of the memory limit, or of the request without one
+	MemoryLimitSlack  *float64 `json:"mem_limit_slack"` // like MemorySlack, but of the limit if there is one
 
-	// The minutes in which more was needed than there was, and how often services were killed for lack of memory.
+	// The minutes per service and day in which demand was above the request, and the OOM kills per 1000 service-days.
 	CPUShortMinutes    *float64 `json:"cpu_under_min_per_day"`
 	MemoryShortMinutes *float64 `json:"mem_under_min_per_day"`
 	Kills              *float64 `json:"oom_per_1000_days"`
@@ -34,23 +35,25 @@ type Result struct {
 	CPUResizes    float64 `json:"cpu_resizes_per_day"`
 	MemoryResizes float64 `json:"mem_resizes_per_day"`
 
-	// The median time until the size followed when demand fell for good; absent if it never fell, or was mostly not followed.
+	// A descent is a fall of the demand to below half of the request, for at least a day. The hours are the median time from a descent to
+	// the scale-down. They are nil if there was no descent, or if at least half of them led to no scale-down.
 	CPUScaleDownHours    *float64 `json:"cpu_scale_down_hours"`
 	MemoryScaleDownHours *float64 `json:"mem_scale_down_hours"`
 	CPUDescents          Descents `json:"cpu_descents"`
 	MemoryDescents       Descents `json:"mem_descents"`
 
+	// What all services requested and used in total.
 	CoreHours         float64 `json:"core_hours"`
 	UsedCoreHours     float64 `json:"used_core_hours"`
 	GibibyteHours     float64 `json:"gib_hours"`
 	UsedGibibyteHours float64 `json:"used_gib_hours"`
 
-	Worst []ServiceResult `json:"worst"` // those that had too little for longest
-	All   []ServiceResult `json:"-"`     // in the order of the recording, without their tracks
+	Worst []ServiceResult `json:"worst"` // the services that had too little for longest
+	All   []ServiceResult `json:"-"`     // in the order of the recording, without their samples and sizes over time
 	Fleet map[int64]Hour  `json:"-"`     // all services together, by the hour since 1970
 }
 
-// Descents is how often demand fell for good, and how often the size did not follow.
+// Descents counts the lasting falls of demand, and those among them after which the service was not scaled down.
 type Descents struct {
 	Number     int `json:"number"`
 	Unfollowed int `json:"unfollowed"`
@@ -159,6 +162,8 @@ func (s *resourceScore) merge(other *resourceScore) {
 	s.descents = append(s.descents, other.descents...)
 }
 
+// summariseDescents takes the hours from each descent to its scale-down, which are infinite if none came, and returns their median and
+// counts.
 func summariseDescents(hours []float64) (*float64, Descents) {
 	descents := Descents{Number: len(hours)}
 	for _, h := range hours {

@@ -12,10 +12,12 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
+// worstServices is how many of the worst-sized services a result lists with all their samples. Of the others it keeps only the scores.
 const worstServices = 10
 
-// Run replays every service of a recording with every contender. It returns a result for each of these, in their order. Its
-// error says which recording it is about. Progress, if not nil, is called for each service that is done, from several goroutines.
+// Run replays the recorded usage of every service with every contender, which is a way of sizing such as a policy. It returns one result
+// for each contender, in their order. name is the name of the recording, for the results and the error. progress, if not nil, is called
+// from several goroutines, once for each service that is done.
 func Run(ctx context.Context, name string, source Source, contenders []Contender, progress func()) ([]Result, error) {
 	tallies := make([]tally, len(contenders))
 	for i := range tallies {
@@ -57,19 +59,20 @@ func Run(ctx context.Context, name string, source Source, contenders []Contender
 	return results, nil
 }
 
-// tally collects what became of the services with one contender. They may come in any order.
+// tally collects the scores of all services under one contender. Services are replayed in parallel, and may finish in any order.
 type tally struct {
 	mu     sync.Mutex
 	scores map[int]*score // by the place of the service in the recording
 	worst  []ServiceResult
-	fleet  map[int64]Hour
+	fleet  map[int64]Hour // what all services used and had together, by the hour since 1970
 }
 
+// add scores the replay of one service. The track has its usage and its simulated sizes over time.
 func (t *tally) add(place int, track Track) {
 	s := judge(&track)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.seconds == 0 { // it was recorded for less than a day
+	if s.seconds == 0 { // The first day is not scored, and the service's recording is no longer than that.
 		return
 	}
 	for hour, use := range s.hours {
@@ -77,7 +80,7 @@ func (t *tally) add(place int, track Track) {
 		sum.add(use)
 		t.fleet[hour] = sum
 	}
-	s.hours = nil
+	s.hours = nil // They are in the sum now, and keeping them for every service would take much memory.
 	s.service, t.scores[place] = track.Service, &s
 	t.worst = append(t.worst, newServiceResult(track, &s))
 	slices.SortFunc(t.worst, compareWorst)

@@ -14,9 +14,9 @@ type score struct {
 	seconds      int64
 	shortSeconds int64 // in which any resource was too small
 	resizes      int64
-	kills        int64 // samples that do not fit into the memory, one after the other, count once
+	kills        int64 // OOM kills; consecutive samples above the memory limit count as one
 	resources    [2]resourceScore
-	hours        map[int64]Hour
+	hours        map[int64]Hour // by the hour since 1970
 }
 
 // resourceScore is how well CPU or memory was sized. Amounts are those of all replicas.
@@ -31,8 +31,8 @@ type resourceScore struct {
 	descents     []float64 // hours until the size followed a fall of the demand
 }
 
-// Hour is what services used and had in one hour, times the seconds for which they did. Whole numbers can be added in any
-// order.
+// Hour is what services used and requested in one hour, as amounts times seconds. The fields are integers, so that their sum does not
+// depend on the order in which parallel replays finish.
 type Hour struct {
 	Seconds               int64
 	CPUUsed, CPUHad       int64 // millicore-seconds
@@ -47,12 +47,14 @@ func (h *Hour) add(other Hour) {
 	h.MemoryHad += other.MemoryHad
 }
 
-// judge scores what happened after the first day.
+// judge scores a replay, without its first day, in which the recommender has little usage to go by. The track has a point for each sample
+// of usage, with the simulated size at that time.
 func judge(track *Track) score {
 	first := track.Points[0].Sample
 	return judgeFrom(track, first.Time-first.Seconds+warmupSeconds)
 }
 
+// judgeFrom scores the samples and changes after the given Unix time.
 func judgeFrom(track *Track, from int64) score {
 	s := score{hours: map[int64]Hour{}}
 	killed := false
@@ -82,7 +84,8 @@ func judgeFrom(track *Track, from int64) score {
 		}
 		s.resizes++
 		before := &track.Changes[i-1]
-		if change.Size.CPUMillis != before.Size.CPUMillis || before.Limits.Known && change.Limits.CPUMillis != before.Limits.CPUMillis {
+		changesCPULimit := before.Limits.Known && change.Limits.CPUMillis != before.Limits.CPUMillis
+		if change.Size.CPUMillis != before.Size.CPUMillis || changesCPULimit {
 			s.resources[size.CPU].resizes++
 		}
 		if change.Size.MemoryBytes != before.Size.MemoryBytes {
@@ -103,7 +106,7 @@ func (p *Point) had(r size.Resource) float64 {
 // shortSeconds returns for how long the service needed more of a resource than it had.
 func (p *Point) shortSeconds(r size.Resource) int64 {
 	switch use, known := p.Sample.use(r); {
-	case r == size.CPU && p.cpuShortSeconds > 0:
+	case r == size.CPU && p.cpuShortSeconds > 0: // Under a CPU limit, the replay has measured this within the sample.
 		return p.cpuShortSeconds
 	case known && use > p.had(r):
 		return p.Sample.Seconds
@@ -153,7 +156,9 @@ const (
 func descents(points []Point, r size.Resource, from int64) []float64 {
 	var hours []float64
 	var recent recentPeak
-	low, busyUntil := false, points[0].Sample.Time+descentPeakSeconds
+	// A descent can begin only where the demand has just become low. Skip the first 3 hours, whose peak is incomplete, and later the time
+	// that the previous descent covers.
+	low, skipUntil := false, points[0].Sample.Time+descentPeakSeconds
 	for i := range points {
 		use, known := points[i].Sample.use(r)
 		peak := recent.add(points[i].Sample.Time, use)
@@ -162,14 +167,14 @@ func descents(points []Point, r size.Resource, from int64) []float64 {
 		}
 		now, wasLow := points[i].Sample.Time, low
 		low = peak < points[i].had(r)/2
-		if !low || wasLow || now <= from || now < busyUntil {
+		if !low || wasLow || now <= from || now < skipUntil {
 			continue
 		}
 		fell, end := followDescent(points[i:], r)
 		if end-now >= descentSeconds {
 			hours = append(hours, (fell-float64(now))/3600)
 		}
-		busyUntil = end
+		skipUntil = end
 	}
 	return hours
 }
@@ -196,7 +201,9 @@ func (p *recentPeak) add(now int64, amount float64) float64 {
 	return peaks[0].amount
 }
 
-// followDescent returns when the size first fell after the first point, or infinity, and when the descent that began there was over.
+// followDescent follows a descent that begins at the first point. fell is the Unix time at which the size first fell, or infinity. end is
+// when the demand returned to half of the original size, or when the size had fallen and a day had passed, or else the end of the
+// recording.
 func followDescent(points []Point, r size.Resource) (fell float64, end int64) {
 	began, had := points[0].Sample.Time, points[0].had(r)
 	fell = math.Inf(1)
@@ -207,7 +214,7 @@ func followDescent(points []Point, r size.Resource) (fell float64, end int64) {
 			fell = float64(end)
 		}
 		use, _ := point.Sample.use(r)
-		if use >= had/2 || !math.IsInf(fell, 1) && end-began >= descentSeconds {
+		if use >= had/2 || (!math.IsInf(fell, 1) && end-began >= descentSeconds) {
 			break
 		}
 	}

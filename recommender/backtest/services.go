@@ -21,9 +21,9 @@ const (
 //	service,prov_cpu_cores,prov_mem_bytes,tier
 //	prod/orders,8,34359738368,gold
 //
-// An empty amount is unknown. The optional columns limit_cpu_cores and limit_mem_bytes hold the limits, with 0 for none. If only
-// one has a value, the other resource has no limit. The optional column container names the service's container. All other
-// columns are labels.
+// The columns that begin with prov_ (provisioned) hold the requests. An empty amount is unknown. The optional columns limit_cpu_cores and
+// limit_mem_bytes hold the limits, with 0 for none. If only one has a value, the other resource has no limit. The optional column container
+// names the service's container. All other columns are labels.
 func Services(paths ...string) (map[string]Service, error) {
 	services := map[string]Service{}
 	for _, path := range paths {
@@ -44,6 +44,7 @@ func readServices(path string, services map[string]Service) error {
 	if err != nil {
 		return err
 	}
+	// These are indexes of columns, and -1 for a column that is missing. t.Fail records an error, which t.Err returns at the end.
 	name, container := t.Require("service"), t.Column("container")
 	cpu, memory := t.Column("prov_cpu_cores"), t.Column("prov_mem_bytes")
 	cpuLimit, memoryLimit := t.Column("limit_cpu_cores"), t.Column("limit_mem_bytes")
@@ -83,7 +84,8 @@ func readSize(t *csvfile.Table, cpu, memory int) size.Size {
 	return size.Size{CPUMillis: int64(math.Ceil(millis(cores))), MemoryBytes: int64(bytes)}
 }
 
-// millis converts cores, without the error that binary fractions leave.
+// millis converts cores to millicores. It rounds away the error of binary fractions, which could otherwise add a millicore when the caller
+// rounds up.
 func millis(cores float64) float64 { return math.Round(cores*1e6) / 1e3 }
 
 // readLabels returns the values of all columns but the given ones.

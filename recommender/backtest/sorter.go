@@ -22,7 +22,7 @@ const (
 	maxServices    = 500_000
 	maxNameBytes   = 1024
 	maxServiceRows = 4_000_000 // a service is replayed in memory
-	maxGapDays     = 90        // a wrong date makes a longer gap
+	maxGapDays     = 90        // a longer gap between two samples probably comes from a wrong date
 	maxSpanYears   = 10
 )
 
@@ -33,12 +33,12 @@ const maxBufferedRows = 1 << 20
 type row struct {
 	time       int64
 	amounts    [3]float64 // cores, bytes and bytes of page cache, negative if unknown
-	file, line uint32     // the index in sorter.paths; 0 if the format has no lines
+	file, line uint32     // for errors: the index in sorter.paths, and the line, which is 0 for JSON
 }
 
 const (
-	cacheAmount = 2
-	rowBytes    = 40
+	cacheAmount = 2  // the index of the page cache in row.amounts
+	rowBytes    = 40 // the length of an encoded row: the time, three amounts, and the file with the line, 8 bytes each
 )
 
 func newRow(time int64, line int) row {
@@ -68,22 +68,22 @@ type sorter struct {
 	series []*series
 	byName map[string]*series
 
-	buffered   int
+	buffered   int // the number of rows that are in memory, of all services
 	spill      *os.File
 	spillBytes int64
 
-	peakMemory  float64
-	longestSpan int64
-	end         int64 // the time of the newest row
+	peakMemory  float64 // the highest memory usage in any row, by which a wrong unit is detected
+	longestSpan int64   // the most seconds between the first and the last row of any service
+	end         int64   // the time of the newest row
 }
 
 // series has the rows of one service.
 type series struct {
 	name        string
 	rows        int
-	first, last int64
-	spilled     []extent
-	buffer      []byte
+	first, last int64    // the times of its oldest and its newest row
+	spilled     []extent // the parts of the temporary file that have its earlier rows
+	buffer      []byte   // the encoded rows that have not been written there
 }
 
 type extent struct{ offset, length int64 }
@@ -129,7 +129,7 @@ func (s *sorter) flush() error {
 		if s.spill, err = os.CreateTemp("", "tidemark-backtest-"); err != nil {
 			return err
 		}
-		_ = os.Remove(s.spill.Name()) // where the system allows it, nothing is left even if the process is killed
+		_ = os.Remove(s.spill.Name()) // Remove the open file now if the system allows it, so that a killed process leaves nothing.
 	}
 	out := bufio.NewWriter(s.spill)
 	for _, service := range s.series {
@@ -221,8 +221,10 @@ func (s *Sample) merge(r row) bool {
 		(!before.CacheKnown || before.CacheBytes == s.CacheBytes)
 }
 
-// aligned reports whether CPU and memory were sampled together, apart from gaps. Otherwise each would count for only a part
-// of the time, as a sample lasts from the one before it.
+// aligned reports whether CPU and memory were sampled at the same times, apart from gaps. A sample lasts from the one before it. If CPU
+// were sampled on the minute and memory 30 seconds later, each would count for only half of the time.
+//
+// Such samples switch between having only CPU and only memory all the time. Gaps cause a few switches too, so 10 plus 2 % are tolerated.
 func aligned(samples []Sample) bool {
 	switches := 0
 	for i, sample := range samples[1:] {

@@ -16,7 +16,8 @@ func AmountOf(r size.Resource, s size.Size, limits size.Limits) Amount {
 	return Amount{Request: s.Get(r), Limit: limits.Get(r)}
 }
 
-// same reports whether two known requests agree, and their limits if both have one.
+// same reports whether two amounts of the matcher's resource are equal, apart from rounding. An unknown request (0) equals nothing. Limits
+// are compared only if both amounts have one.
 func (m *Matcher) same(a, b Amount) bool {
 	if min(a.Request, b.Request) <= 0 || !m.isClose(a.Request, b.Request) {
 		return false
@@ -26,8 +27,9 @@ func (m *Matcher) same(a, b Amount) bool {
 
 func (m *Matcher) isClose(a, b int64) bool { return max(a-b, b-a) <= m.slack() }
 
-// slack returns by how much two reports of one amount may differ. Sources convert CPU from cores or from a cgroup's shares, the kernel
-// rounds memory to pages, and the agent nudges a memory limit, which moves it by a few pages on purpose.
+// slack returns by how much two reports of one amount may differ: 1 millicore, or 64 KiB. CPU may have been converted from cores or from a
+// cgroup's shares. The kernel rounds memory to pages, and Tidemark's Kubernetes agent sometimes moves a memory limit by a few pages on
+// purpose.
 func (m *Matcher) slack() int64 {
 	return [...]int64{size.CPU: 1, size.Memory: 64 << 10, size.Replicas: 0}[m.Resource]
 }

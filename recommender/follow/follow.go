@@ -1,9 +1,11 @@
-// Package follow finds the target that a change of size has followed. Sources report only the size that a service got, so this is the
-// one place that tells Tidemark's own changes from all others.
+// Package follow finds the target that a change of size has followed. Agents are the programs that apply sizes, and sources those that
+// report them. A source reports only the size that a service got, so this is the one place that tells Tidemark's changes from all others.
 //
 // A target is the size that a recommendation has asked for, and a step is a reported change of one resource. If a target has asked for
 // 4 GiB at 10:00 and the service gets 4 GiB at 10:02, that step has followed the target. It is harder when an agent gets only a part of
-// the way, a platform rounds the amount up, a person merges an export days later, or the source's clock is off.
+// the way, a platform rounds the amount up, a person merges exported manifests days later, or the source's clock is off.
+//
+// Temporary CPU is added for a surge of load and taken back afterwards. The rest of an amount is lasting.
 //
 // In doubt, a change counts as Tidemark's. A raise that was taken for a person's would lift the caps on further raises, and would stay
 // for 8 days.
@@ -30,7 +32,8 @@ const (
 	Lifetime = 8 * 24 * time.Hour
 )
 
-// Target is what a recommendation has asked of one resource. One without a cause only ends the target before it.
+// Target is what a recommendation has asked of one resource: to go from Current to Goal. Cause is the reason code. A target without a cause
+// asks for no change, and only ends the target before it.
 type Target struct {
 	Time          time.Time
 	Cause         string
@@ -74,7 +77,7 @@ type Matcher struct {
 	reached  time.Time // the time of the last target whose goal the service has reached
 }
 
-// Next returns the target of the next step. It needs the targets from Lifetime before the step on.
+// Next returns the target that the next step has followed. targets must include those of the 8 days (Lifetime) before the step.
 func (m *Matcher) Next(step Step, targets Targets) Match {
 	m.last = m.match(step, targets)
 	return m.last
@@ -83,6 +86,8 @@ func (m *Matcher) Next(step Step, targets Targets) Match {
 // Skip notes a step that no target can have asked for.
 func (m *Matcher) Skip() { m.last = Match{} }
 
+// match tries four explanations for a step, in this order: a target that was sent to agents, an agent that takes temporary CPU back, an
+// agent that undoes a withdrawn scale-down, and a recommendation that a person has applied.
 func (m *Matcher) match(step Step, targets Targets) Match {
 	if m.same(step.From, step.To) && !step.ByOwner {
 		return m.last // The size has not really changed. A source has only converted or rounded it differently.
@@ -125,6 +130,8 @@ func (m *Matcher) findAgentTarget(step Step, targets []Target) *Target {
 			return t
 		}
 	}
+	// Go back through the earlier targets, but not before the last one that a step has followed. A manifest never has temporary CPU, so
+	// compare the step with the lasting amount.
 	next := indexAfter(targets, step.Time)
 	for k := next - 1; k >= 0 && !targets[k].Time.Before(m.followed); k-- {
 		t := &targets[k]
@@ -164,20 +171,21 @@ func (m *Matcher) findByArrival(step Step, targets []Target) *Target {
 	return nil
 }
 
-// findOpen returns the targets that an agent may have been applying at the time of a step, the likeliest first.
+// findOpen returns the open targets, which are those that an agent may have been applying at the time of a step, the likeliest first. They
+// are the targets that were in force in the hour before the step, newest first, and then those from the ten minutes after it.
 func (m *Matcher) findOpen(step Step, targets []Target) (open []*Target) {
 	after := func(d time.Duration) int { return indexAfter(targets, step.Time.Add(d)) }
 	next, first := after(0), after(-lateStep)-1
 	if step.ByOwner {
-		first = next - 1
+		first = next - 1 // Only an agent applies a target late, after the next one has replaced it.
 	}
 	for k := next - 1; k >= max(first, after(-Lifetime)); k-- {
 		open = append(open, &targets[k])
 	}
 	for k, end := next, after(EarlyStep); k < end; k++ {
-		// These targets are dated shortly after the step, and may explain it if the source's clock is slow. A target from after the step
-		// was undone is probably about a later time with the same size. But under a slow clock a surge and its end look alike, so such a
-		// target may still explain a raise.
+		// These targets are dated shortly after the step, and may explain it if the source's clock is slow. But if the step was undone
+		// before the target's time, the target probably belongs to a later change from the same size. A raise is exempt from that: under a
+		// slow clock, both the raise for a short surge and its undoing are dated before the target that asked for the raise.
 		isAfterReturn := !step.Undone.IsZero() && targets[k].Time.After(step.Undone)
 		if isAfterReturn && !step.To.Exceeds(step.From) {
 			break
@@ -187,16 +195,19 @@ func (m *Matcher) findOpen(step Step, targets []Target) (open []*Target) {
 		}
 	}
 	return slices.DeleteFunc(open, func(t *Target) bool {
-		// A return to a lasting target that is older than the last followed one does not follow that target. It undoes Tidemark's change.
+		// A step that returns to a target from before the last followed one is undoing Tidemark's later change, and follows no target.
+		// Targets with temporary CPU are exempt.
 		isOvertaken := t.Time.Before(m.followed) && t.Lasting == Amount{}
 		isOver := isOvertaken || m.isSpent(step, t)
 		return t.Cause == "" || isOver
 	})
 }
 
-// isSpent reports whether a lasting target has been reached already, and cannot explain this further step. An agent does repeat a change
-// after new pods have started with the size in their template. But it never goes in the opposite direction, and a scale-down is not
-// repeated from a larger size than the one that it was made for.
+// isSpent reports whether a target without temporary CPU has been reached already, and cannot explain this further step.
+//
+// A reached target can explain a second step: new pods may start with the old size in their template, and the agent then repeats the
+// change. But the agent never goes in the opposite direction. Nor does it repeat a scale-down from a larger size than the target was made
+// for, which would take away what somebody else has added.
 func (m *Matcher) isSpent(step Step, t *Target) bool {
 	if !t.Time.Equal(m.reached) || t.Lasting != (Amount{}) {
 		return false
@@ -205,8 +216,8 @@ func (m *Matcher) isSpent(step Step, t *Target) bool {
 	if t.Goal.Exceeds(t.Current) {
 		return !raises
 	}
-	takesAnothersRaise := step.From.Request > t.Current.Request+m.slack()
-	return raises || takesAnothersRaise
+	startsHigher := step.From.Request > t.Current.Request+m.slack()
+	return raises || startsHigher
 }
 
 func indexAfter(targets []Target, t time.Time) int {
@@ -240,8 +251,9 @@ func (m *Matcher) reclaimsTemporaryCPU(step Step) bool {
 	return !step.To.Exceeds(step.From) && !lasting.Exceeds(step.To)
 }
 
-// undoesWithdrawn reports whether a step undoes a scale-down that was withdrawn, as by a hold, before the server had seen it take effect.
-// The server then still reports the earlier size as current, and the agent gives the pods that size. No target asks for that raise.
+// undoesWithdrawn reports whether a step undoes a scale-down that was withdrawn before the server had seen it take effect, as when a
+// person stops all changes. The server then still reports the earlier size as current, and the agent gives the pods that size. No target
+// asks for that raise.
 func (m *Matcher) undoesWithdrawn(step Step, targets []Target) bool {
 	if step.ByOwner || m.last.Time.IsZero() || !step.To.Exceeds(step.From) {
 		return false
@@ -256,6 +268,7 @@ func (m *Matcher) undoesWithdrawn(step Step, targets []Target) bool {
 func (m *Matcher) approaches(step Step, t *Target) bool {
 	slack := m.slack()
 	start, from, to, goal := t.Current.Request, step.From.Request, step.To.Request, t.Goal.Request
+	// If the request has stayed the same, judge the step by its limit.
 	if m.isClose(from, to) {
 		start, from, to, goal = t.Current.Limit, step.From.Limit, step.To.Limit, t.Goal.Limit
 	} else if m.addsOwnLimit(step, t) {
@@ -279,7 +292,8 @@ func (m *Matcher) addsOwnLimit(step Step, t *Target) bool {
 	return step.To.Limit > m.roundedUp(max(step.From.Limit, t.Goal.Limit, int64(scaled)))+m.slack()
 }
 
-// lastingPart returns the amount that a service got for a target without its temporary CPU, or zero if nothing of it is temporary.
+// lastingPart returns what is left of the amount got without its temporary CPU, where t is the target that the service has followed. It
+// returns zero if nothing is temporary. That includes a raise whose whole goal is lasting, even if the platform has rounded it up.
 func (m *Matcher) lastingPart(t *Target, got Amount) Amount {
 	part := t.Lasting.AtMost(got)
 	isLastingRaise := t.Lasting == t.Goal && t.Goal.Exceeds(t.Current)

@@ -7,13 +7,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// OfAutoscaler are the labels that tell of a service's autoscaler.
+// OfAutoscaler lists the labels that describe a service's HorizontalPodAutoscaler. The program that watches the cluster sets them, and that
+// is how the autoscaler's settings reach the recommender.
 var OfAutoscaler = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, AutoscalerTargets, AutoscalerMin, AutoscalerMax, AutoscalerNeeds, AutoscalerGoneUntil, AutoscalerOwner,
 	AutoscalerCPUIndex,
 }
 
-// target is one entry of the label AutoscalerTargets.
+// target is one entry of the label AutoscalerTargets: its name, and the field of an Autoscaler that holds its value.
 type target struct {
 	name  string
 	value *int64
@@ -33,11 +34,11 @@ func targetsOf(a *recommender.Autoscaler) [9]target {
 	}
 }
 
-// otherMetrics is the entry for metrics that the usage does not show.
+// otherMetrics is the entry that says that the autoscaler also scales on metrics other than CPU and memory.
 const otherMetrics = "other"
 
 // FormatTargets returns the value of the label AutoscalerTargets, such as "cpu-percent=70,own-memory=536870912,other". Amounts are
-// millicores and bytes, and "own" means that only the service's container counts.
+// millicores and bytes. "own" marks a ContainerResource metric for the service's container, as opposed to a metric for the whole pod.
 func FormatTargets(a *recommender.Autoscaler) string {
 	var entries []string
 	for _, t := range targetsOf(a) {
@@ -58,7 +59,7 @@ func ReadAutoscaler(labels map[string]string) recommender.Autoscaler {
 		Name: labels[Autoscaler], ByCPU: strings.Contains(by, "cpu"), ByMemory: strings.Contains(by, "memory"), Follows: labels[AutoscalerFollows] == "true",
 	}
 	if named == (recommender.Autoscaler{}) {
-		return named
+		return named // The service has no autoscaler.
 	}
 	a := new(named)
 	a.MinReplicas, a.MaxReplicas, a.NeededReplicas = number(labels[AutoscalerMin]), number(labels[AutoscalerMax]), number(labels[AutoscalerNeeds])

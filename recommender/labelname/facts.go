@@ -11,7 +11,8 @@ import (
 )
 
 // A source, which is what reports services to the server, sees facts that the usage does not show, such as an HPA or a failing init
-// container. It passes them to the recommender in these labels of the service.
+// container. It passes them to the recommender in these labels of the service. A service is one container of a workload, and these
+// labels are stored by Tidemark, not on Kubernetes objects.
 const (
 	// Autoscaler names the HorizontalPodAutoscaler that sets the service's replicas.
 	Autoscaler = OwnPrefix + "autoscaler"
@@ -19,7 +20,7 @@ const (
 	AutoscaledBy = OwnPrefix + "autoscaled-by"
 	// AutoscalerFollows is "true" if that autoscaler takes the number of replicas from Tidemark.
 	AutoscalerFollows = OwnPrefix + "autoscaler-follows"
-	// AutoscalerTargets are the targets of that autoscaler: see [FormatTargets].
+	// AutoscalerTargets are the targets of that autoscaler, such as "cpu-percent=70", as [FormatTargets] writes them.
 	AutoscalerTargets = OwnPrefix + "autoscaler-targets"
 	// AutoscalerNeeds is the fewest replicas that the workload's disruption budgets and zones allow, up to the present minimum.
 	AutoscalerNeeds = OwnPrefix + "autoscaler-needs"
@@ -34,20 +35,22 @@ const (
 	AutoscalerMin = OwnPrefix + "autoscaler-min"
 	AutoscalerMax = OwnPrefix + "autoscaler-max"
 
-	// SlowCPUResize says why the service cannot get temporary CPU: "restart" if a resize restarts the container, "vpa" if a
-	// VerticalPodAutoscaler applies its sizes, or PinnedCores.
+	// SlowCPUResize says why CPU cannot be added for a surge of load and quickly taken back: "restart" if a resize restarts the container,
+	// "vpa" if a VerticalPodAutoscaler applies its sizes, or "pinned-cores" if it has cores of its own.
 	SlowCPUResize = OwnPrefix + "slow-cpu-resize"
-	// SlowMemoryResize says why the memory request cannot change often: "restart" if a resize restarts the container, or "operator" if
-	// the workload belongs to another object, through which a change may go.
+	// SlowMemoryResize says why the memory request cannot change often: "restart" if a resize restarts the container, or "operator" if the
+	// workload is owned by another object, which a resize may have to edit.
 	SlowMemoryResize = OwnPrefix + "slow-memory-resize"
 	// Burstable is "true" if the container's limits equal its requests, but another container keeps its pods from being Guaranteed.
 	Burstable = OwnPrefix + "burstable"
 	// LargeOnNodeUntil is there for some days after a pod has requested more than a fifth of its node's memory. It is the date on which
 	// the source will remove it.
 	LargeOnNodeUntil = OwnPrefix + "large-on-node-until"
-	// BesideDataUntil is there for some days after a stateless pod has shared its node with a stateful one. It is such a date too.
+	// BesideDataUntil is there for some days after a stateless pod has shared its node with a stateful one. It is the date on which the
+	// source will remove it.
 	BesideDataUntil = OwnPrefix + "beside-data-until"
-	// CPUReadAtStart names a variable that gets the CPU limit when the container starts, and bounds the cores that its program uses.
+	// CPUReadAtStart names an environment variable, such as GOMAXPROCS, that is set from the CPU limit when the container starts. A running
+	// program then cannot use a higher limit.
 	CPUReadAtStart = OwnPrefix + "cpu-read-at-start"
 
 	// CPUDataMissing and MemoryDataMissing name a series or a watched resource without which a scale-down is not safe.
@@ -59,9 +62,9 @@ const (
 	// PressureDataMissing names a series without which thrashing goes unseen.
 	PressureDataMissing = OwnPrefix + "pressure-data-missing"
 
-	// Stateful is "true" if the pods of a workload that is no StatefulSet have data.
+	// Stateful is "true" if the pods of a workload keep data, although the workload is no StatefulSet.
 	Stateful = OwnPrefix + "stateful"
-	// Priority is "negative" if that of a pod is, or "unknown" if one has a PriorityClass whose value the source cannot see.
+	// Priority is "negative" if a pod has a negative priority, or "unknown" if a pod has a PriorityClass whose value the source cannot see.
 	Priority = OwnPrefix + "pod-priority"
 	// EvictableBy names a node autoscaler that may evict a pod of the workload.
 	EvictableBy = OwnPrefix + "evictable-by"
@@ -71,7 +74,7 @@ const (
 	MainContainer = OwnPrefix + "main-container"
 	// PodLevelResources is "true" if the pods have requests or limits as a whole.
 	PodLevelResources = OwnPrefix + "pod-level-resources"
-	// InitKilled and InitCrashing name an init container that keeps a pod from starting.
+	// InitKilled and InitCrashing name an init container that keeps a pod from starting, because it is OOM-killed or crashes.
 	InitKilled   = OwnPrefix + "init-killed"
 	InitCrashing = OwnPrefix + "init-crashing"
 
@@ -79,22 +82,23 @@ const (
 	UndersizedPod = OwnPrefix + "undersized-pod"
 	// UndersizedUntil is when the last such pod was raised or removed, in the format of RFC 3339.
 	UndersizedUntil = OwnPrefix + "undersized-until"
-	// ConfirmedKill is the highest memory limit, in bytes, at which a pod was last OOM-killed and which its cgroup has shown.
+	// ConfirmedKill is the highest memory limit, in bytes, at which a pod was last OOM-killed. Only a limit counts that the pod's cgroup
+	// has confirmed.
 	ConfirmedKill = OwnPrefix + "confirmed-kill"
 
-	// CPUAdopted and MemoryAdopted are when a person last wrote the request that the pods had already into their template, in the format
-	// of RFC 3339.
+	// CPUAdopted and MemoryAdopted are when a person last copied a request that had been applied in place into the pod template, in the
+	// format of RFC 3339.
 	CPUAdopted    = OwnPrefix + "cpu-adopted"
 	MemoryAdopted = OwnPrefix + "memory-adopted"
 
-	// InitFollows lists the init containers that were declared with the container's size.
+	// InitFollows lists the init containers that were declared with the same size as the container, and so follow its scale-downs.
 	InitFollows = OwnPrefix + "init-follows"
-	// InitReservesCPU and InitReservesMemory are the name of another init container, "=", and the millicores or bytes below which a
-	// lower request of the container frees nothing.
+	// InitReservesCPU and InitReservesMemory have the form NAME=AMOUNT, in millicores or bytes. The pod reserves room for the init
+	// container NAME anyway, so lowering the container's request below AMOUNT frees nothing.
 	InitReservesCPU    = OwnPrefix + "init-reserves-cpu"
 	InitReservesMemory = OwnPrefix + "init-reserves-memory"
-	// StillReservedCPU and StillReservedMemory are the millicores or bytes that a pod reserves in place of the container's lower request,
-	// because an init container that follows it gets its size only in a new pod.
+	// StillReservedCPU and StillReservedMemory are the millicores or bytes that a pod still reserves after the container was scaled down in
+	// place. An init container that follows the scale-down gets its lower request only in a new pod.
 	StillReservedCPU    = OwnPrefix + "still-reserved-cpu"
 	StillReservedMemory = OwnPrefix + "still-reserved-memory"
 
@@ -106,21 +110,23 @@ const (
 
 	// CopiedTo names the workload that gets this one's template after a canary.
 	CopiedTo = OwnPrefix + "copied-to"
-	// PodsDiffer is "true" if the conflict of a service is between the pods of its workload.
+	// PodsDiffer is "true" if a service is reported with conflicting sizes because the pods of its workload differ from each other.
 	PodsDiffer = OwnPrefix + "pods-differ"
 
-	// Engine names the engine of which the container shows signs.
+	// Engine names the database or runtime that the container seems to run. The labels below are about the engine's setting, which is the
+	// memory that it is configured to use, such as its heap size.
 	Engine = OwnPrefix + "engine"
 	// SettingIsDefault is "true" if the setting that the source reports is that engine's default.
 	SettingIsDefault = OwnPrefix + "setting-is-default"
 	// SettingInRequest is "true" if the operator refuses a memory request that is below the setting.
 	SettingInRequest = OwnPrefix + "setting-in-request"
-	// MemorySetting is what the owner says about its setting. Sources copy it from the annotation of the same name.
+	// MemorySetting is the setting as the owner states it, such as "2Gi" or "50%". Sources copy it from the annotation of the same name.
 	MemorySetting = OwnPrefix + "memory-setting"
 	// SettingFollows is "true" if the engine's setting follows the memory limit. The workload's owner sets it, not a source.
 	SettingFollows = OwnPrefix + "setting-follows-limit"
 
-	// Group is the name of the group that a service is. Workloads and pods of groups have it too.
+	// Group is set on a service that is a further set of replicas beside another service, and is the name of that set. The workload and the
+	// pods of the set have the label too.
 	Group = OwnPrefix + "group"
 )
 
@@ -144,7 +150,7 @@ const (
 	UnknownPriority  = "unknown"
 )
 
-// derived are the labels with fixed names that sources compute themselves: see IsDerived.
+// derived lists the labels that sources compute themselves, as opposed to those that they copy from the workload.
 var derived = []string{
 	Autoscaler, AutoscaledBy, AutoscalerFollows, CPUDataMissing, MemoryDataMissing, SharedDataMissing, PressureDataMissing,
 	Stateful, PodLevelResources, InitKilled, InitCrashing, InitContainer, UndersizedPod, UndersizedUntil, ConfirmedKill,
@@ -157,7 +163,8 @@ var derived = []string{
 	NodePool, NodePools, NodeLabel, OnePoolSince,
 }
 
-// AddFacts adds to a history the facts in a service's labels.
+// AddFacts copies the facts in a service's labels into its history, which is the input of the recommender. It replaces h.Pods, but keeps
+// Known, Stateful, SlowCPUResize and SlowMemoryResize if the caller has set them.
 func AddFacts(h *recommender.History, labels map[string]string) {
 	h.Autoscaler = ReadAutoscaler(labels)
 	h.MissingSeries[size.CPU], h.MissingSeries[size.Memory] = labels[CPUDataMissing], labels[MemoryDataMissing]
@@ -199,7 +206,7 @@ func reservation(text string) recommender.Reservation {
 
 // Amount returns the millicores or bytes in a label, or 0 if it is no number that a container could have.
 func Amount(text string) int64 {
-	n, err := strconv.ParseUint(text, 10, 50)
+	n, err := strconv.ParseUint(text, 10, 50) // 50 bits allow up to 1 PiB.
 	if err != nil {
 		return 0
 	}

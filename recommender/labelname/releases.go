@@ -9,8 +9,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Releases lists the releases that have replicas, the oldest first, such as "5d4f8~134217728,7c9b6=1073741824". The number after "=" is
-// the ShortBytes of a recommender.Release, and the one after "~" its UsedBytes.
+// Releases is the label that lists the releases of a service that have replicas, the oldest first. A release is one revision of the
+// workload, such as a ReplicaSet. An example is "5d4f8~134217728,7c9b6=1073741824".
+//
+// The number after "=" is the highest memory limit at which the release has run out of memory or was about to (ShortBytes). The number
+// after "~" is the most memory that it has used while another release was that short (UsedBytes).
 const Releases = OwnPrefix + "releases"
 
 // maxReleases is how many of the newest releases count.

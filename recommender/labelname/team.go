@@ -7,12 +7,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/yamlfile"
 )
 
-// An Origin is a place where the team that owns a service can write its settings, such as tidemark.dev/min-memory. Sources pass each
-// setting on as a label of the service, whose name begins with the Origin: tidemark.dev/workload.min-memory for an annotation of the
-// workload.
+// An Origin is a place where the team that owns a service can write its settings, such as tidemark.dev/min-memory. A source, which is a
+// program that reports services to Tidemark, passes each setting on as a label of the service. The Origin is the prefix of that label's
+// name, as in tidemark.dev/workload.min-memory for an annotation of the workload.
 //
-// An annotation does not become the label of its own name. A policy that selects services by that label would take the annotation for it,
-// and so let teams choose what the platform has not offered. The name also tells which object has a wrong value.
+// The prefix keeps annotations apart from real labels. Suppose that a policy selects services by the label tidemark.dev/policy. Without the
+// prefix, any team could get that policy with an annotation. The prefix also tells which object has a wrong value.
 type Origin string
 
 // The origins.
@@ -62,14 +62,15 @@ var TeamSettings = []string{
 // TeamSettingKinds are the first words of TeamSettings.
 var TeamSettingKinds = []string{"policy", "profile", "mode", "disruption", "min", "max"}
 
-// OptOut is the name of the opt-out, without OwnPrefix. Sources pass it on like a setting, but no policy has to allow it.
+// OptOut is the annotation, without OwnPrefix, by which a team turns resizes off. Sources pass it on like a setting, but no policy has to
+// allow it.
 const OptOut = "opt-out"
 
-// HoldUntil is the name of a hold, without OwnPrefix.
+// HoldUntil is the annotation, without OwnPrefix, that stops changes of a service until a given time.
 const HoldUntil = "hold-until"
 
-// Statements are the names, without OwnPrefix, of what is read from the same places as TeamSettings but is no part of a policy. No
-// policy has to allow them.
+// Statements are the other annotations of a team, without OwnPrefix. They are read from the same places as TeamSettings, but change no
+// field of a policy, so no policy has to allow them.
 var Statements = []string{OptOut, HoldUntil, "memory-setting", "setting-follows-limit", "stateful"}
 
 // IsTeamName reports whether a name without OwnPrefix is among TeamSettings or Statements.
@@ -92,8 +93,9 @@ func IsStateful(labels map[string]string) bool {
 	return labels[Stateful] == "true" || FindStatement(labels, Stateful) == "true"
 }
 
-// FindOptOut returns where a service has opted out, if it has. Any value but "false" counts. That value cancels only the opt-out of the
-// namespace, as the Kubernetes agent heeds each one that it sees on a workload.
+// FindOptOut returns where a service has opted out of resizes, if it has. Any value but "false" counts. A "false" on the workload or its
+// pods cancels an opt-out of the namespace, but no other. The agent that resizes pods obeys any opt-out that it sees on a workload, and
+// this function has to agree with it.
 func FindOptOut(labels map[string]string) (Origin, bool) {
 	isCanceled := false
 	for _, origin := range Origins {
@@ -118,7 +120,8 @@ func HasWrongDomain(key string) bool {
 	if strings.HasPrefix(key, OwnPrefix) {
 		return false
 	}
-	// The agent's own annotations, such as boost.tidemark.dev/CONTAINER, begin with another word.
+	// Only the first word of the domain is compared, so that annotations such as boost.tidemark.dev/CONTAINER, which Tidemark writes
+	// itself, do not count. Nearest returns a candidate only if the word is equal or similar to it.
 	first, _, _ := strings.Cut(strings.ToLower(domain), ".")
 	return yamlfile.Nearest(first, []string{"tidemark", "tidemark-dev"}) != ""
 }
@@ -141,7 +144,8 @@ func CutTeamSetting(label string) (origin Origin, name string, ok bool) {
 	return InLabel, own, slices.ContainsFunc(TeamSettingKinds, resembles) && !slices.Contains(derived, label)
 }
 
-// IsDerived reports whether sources compute a label anew for each container, so that it is none of the workload's own.
+// IsDerived reports whether a source has made a label, and has not copied it from the workload's labels. That is true of facts that it
+// computes for each container, and of the annotations that it passes on under a prefix.
 func IsDerived(label string) bool {
 	origin, _, _ := CutTeamSetting(label)
 	return origin != InLabel || slices.Contains(derived, label)

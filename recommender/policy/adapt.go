@@ -15,7 +15,10 @@ import (
 
 // The platform writes the policy file, and the policy in it that selects a service is the central policy. That policy may let the team that
 // owns the service adapt it with annotations or labels, such as tidemark.dev/mode or tidemark.dev/min-memory. Each of those is a setting.
-// This file applies a team's settings to a copy of the central policy, as far as its field teams allows.
+// This file applies a team's settings to a copy of the central policy, as far as the central policy's field `teams` allows.
+//
+// A setting on the workload wins over one on its namespace. The settings are sorted so that the winner comes first, and each ends with an
+// Outcome, which is empty until then. A team can also opt out of all resizes, which no policy has to allow.
 
 // adaptation is the policy of one service, with what its team has set.
 type adaptation struct {
@@ -25,8 +28,8 @@ type adaptation struct {
 	central *entry
 	base    *entry // the policy that the team has chosen by name, or else the central one
 
-	policy    *recommender.Policy // shared, if there are no settings
-	unbounded recommender.Policy  // the same before the team's minimums and maximums
+	policy    *recommender.Policy // the result; without settings, it points to the central policy and must not be changed
+	unbounded recommender.Policy  // the result as it was before the team's minimums and maximums were applied
 	settings  []*setting
 	setBy     map[string]*setting // the setting that has won, by field of the policy
 	optOut    *setting            // nil unless the service has opted out
@@ -42,6 +45,7 @@ func (s *Set) adapt(service, container string, labels map[string]string) adaptat
 	}
 	a.policy, a.setBy = new(central.policy), map[string]*setting{}
 	a.checkRights()
+	// Go from the broadest setting to the narrowest, so that a single annotation can change what a chosen policy has set.
 	a.apply(a.setPolicy, "policy")
 	a.apply(a.setProfile, "profile")
 	a.apply(a.setMode, "mode")
@@ -50,19 +54,19 @@ func (s *Set) adapt(service, container string, labels map[string]string) adaptat
 	a.unbounded, a.policy.Central = *a.policy, a.withoutSettings().policy
 	a.rejectCrossedBounds()
 	a.apply(a.setBound, "min", "max")
-	a.policy.Remarks = teamReasons(a.settings)
+	a.policy.Remarks = teamReasons(a.settings) // Each recommendation then reports the settings that are invalid or limited.
 	return a
 }
 
-// withoutSettings returns what the service would have if its team had set nothing. An opt-out stays, as agents heed it whatever they
-// are told.
+// withoutSettings returns what the service would have if its team had set nothing. An opt-out stays, because the agents that resize pods
+// obey it whatever the server tells them.
 func (a *adaptation) withoutSettings() *adaptation {
 	plain := &adaptation{set: a.set, central: a.central, base: a.central, policy: new(a.central.policy), optOut: a.optOut}
 	plain.applyOptOut(plain.policy)
 	return plain
 }
 
-// findOptOut returns the opt-out that keeps a service from getting targets, or nil.
+// findOptOut returns the annotation or label by which the service has opted out of resizes, or nil.
 func findOptOut(labels map[string]string) *setting {
 	origin, ok := labelname.FindOptOut(labels)
 	if !ok {
@@ -71,7 +75,8 @@ func findOptOut(labels map[string]string) *setting {
 	return &setting{TeamSetting{Name: labelname.OwnPrefix + labelname.OptOut, Origin: origin.String()}, origin, labelname.OptOut}
 }
 
-// applyOptOut lets a policy only observe if the service has opted out. The mode off would also keep it out of exports.
+// applyOptOut sets the modes of a policy to observe-only if the service has opted out. It does not use the mode off, which would also keep
+// the service's recommendations out of exports.
 func (a *adaptation) applyOptOut(p *recommender.Policy) {
 	if a.optOut == nil {
 		return
@@ -84,7 +89,8 @@ func (a *adaptation) applyOptOut(p *recommender.Policy) {
 	}
 }
 
-// checkRights gives their outcome to the settings that teams may not use, and to those with an unknown name, so that neither applies.
+// checkRights sets the Outcome of the settings that teams may not use, and of those with an unknown name, so that apply skips them. An
+// invalid setting stops the service's scale-downs, so an unknown name is only ignored where teams may set nothing anyway.
 func (a *adaptation) checkRights() {
 	rules := &a.central.teams
 	for _, s := range a.settings {
@@ -107,8 +113,8 @@ func (a *adaptation) apply(set func(*setting) error, kinds ...string) {
 		if s.Outcome != "" || !slices.Contains(kinds, s.kind()) {
 			continue
 		}
-		free := slices.DeleteFunc(s.fields(), func(field string) bool { return a.winnerOver(s, field) != nil })
-		if len(free) == 0 {
+		unclaimed := slices.DeleteFunc(s.fields(), func(field string) bool { return a.winnerOver(s, field) != nil })
+		if len(unclaimed) == 0 {
 			s.conclude(TeamOverridden, "is overridden by %s", a.winnerOver(s, s.fields()[0]))
 			continue
 		}
@@ -119,19 +125,20 @@ func (a *adaptation) apply(set func(*setting) error, kinds ...string) {
 			s.reject(err)
 		}
 		if s.Outcome == TeamApplied || s.Outcome == TeamCut {
-			for _, field := range free {
+			for _, field := range unclaimed {
 				a.setBy[field] = s
 			}
 		}
 	}
 }
 
-// winnerOver returns the setting that keeps another one from giving a field, or nil.
+// winnerOver returns the setting that takes precedence over s for one field of the policy, or nil if s may set that field.
 func (a *adaptation) winnerOver(s *setting, field string) *setting {
 	if winner := a.setBy[field]; winner != nil {
 		return winner
 	}
-	// A workload that names a policy with `disruption: none` has chosen that, whatever its namespace says.
+	// Suppose that a workload names a policy with `disruption: none`, and its namespace sets another disruption. The workload's choice
+	// wins, as its rank is lower, but only for the fields that the named policy itself sets.
 	if naming := a.setBy["policy"]; naming != nil && naming.rank() < s.rank() {
 		if a.base != a.central && a.set.writes(a.base, field) {
 			return naming
@@ -140,8 +147,8 @@ func (a *adaptation) winnerOver(s *setting, field string) *setting {
 	if s.kind() != "max" {
 		return nil
 	}
-	// An invalid maximum on the workload still overrides the maximum of the namespace. It may have been meant to lift that maximum, which
-	// would otherwise block a rescue.
+	// An invalid maximum on the workload still overrides the maximum of the namespace. The team may have meant to lift the namespace's
+	// maximum, which would otherwise block a raise after an OOM kill.
 	for _, other := range a.settings[:slices.Index(a.settings, s)] {
 		if other.Name == s.Name && other.Outcome == TeamInvalid {
 			return other
@@ -150,8 +157,8 @@ func (a *adaptation) winnerOver(s *setting, field string) *setting {
 	return nil
 }
 
-// writes reports whether a policy in the file sets a field itself. Unlike gives, it also works for the field rule, of which only the single
-// parameters have a place in the file.
+// writes reports whether a policy in the file sets a field itself, and does not only inherit it. Set.gives answers that for all fields but
+// rule: the file's positions are recorded for the rule's parameters, so those are asked instead.
 func (s *Set) writes(e *entry, field string) bool {
 	if field != "rule" {
 		return s.gives(e, field)
@@ -159,6 +166,8 @@ func (s *Set) writes(e *entry, field string) bool {
 	return slices.ContainsFunc(leaves("rule.", rule{&e.policy.Rule}.parts()), func(f yamlfile.Field) bool { return s.gives(e, f.Name) })
 }
 
+// setProfile applies tidemark.dev/profile. A profile, such as lean, names a preset rule, which is the method that computes sizes from
+// usage.
 func (a *adaptation) setProfile(s *setting) error {
 	if err := checkOffered(s.text(), a.central.teams.profiles); err != nil {
 		return err
@@ -170,8 +179,8 @@ func (a *adaptation) setProfile(s *setting) error {
 	return nil
 }
 
-// withMemoryWindow returns a profile that looks for the peak of memory at least so far back. A longer window is there for a rare job,
-// which another profile does not make go away.
+// withMemoryWindow returns the profile's rule with the given memory window, if that is longer than the usual 8 days. The window is how far
+// back the peak of memory is looked for. A platform sets a long one for a job that runs rarely, and that job runs under any profile.
 func withMemoryWindow(profile recommender.Rule, length time.Duration) recommender.Rule {
 	_, fields, changed := parameters(profile)
 	for _, field := range fields {
@@ -182,7 +191,8 @@ func withMemoryWindow(profile recommender.Rule, length time.Duration) recommende
 	return changed()
 }
 
-// checkOffered checks a choice from a list. It does not tell whether the name exists elsewhere, as that may be another tenant's.
+// checkOffered checks that a name is among those that a team may choose. The error does not tell whether the name exists elsewhere in the
+// file, because it may belong to another tenant.
 func checkOffered(name string, offered []string) error {
 	if slices.Contains(offered, name) {
 		return nil
@@ -229,8 +239,8 @@ func (a *adaptation) setDisruptionTo(wanted recommender.Disruption, s *setting) 
 	}
 }
 
-// atMost returns the wanted mode or disruption, but no later one in order than the bound for teams. What the central policy has is always
-// allowed.
+// atMost returns the wanted mode or disruption, cut to what teams may have. order lists the values from the most cautious to the boldest. A
+// team may go up to bound, or up to the value of the central policy if that is bolder.
 func atMost[T comparable](order []T, wanted, bound, central T) T {
 	highest := max(slices.Index(order, bound), slices.Index(order, central))
 	return order[min(slices.Index(order, wanted), highest)]
@@ -253,11 +263,13 @@ func (a *adaptation) restrain(sidecar *recommender.Policy) {
 	}
 }
 
+// lesser returns the more cautious of two values, which is the earlier one in order.
 func lesser[T comparable](order []T, a, b T) T {
 	return order[min(slices.Index(order, a), slices.Index(order, b))]
 }
 
-// sidecarSettings leaves out the settings that are only for the main container.
+// sidecarSettings returns the settings that concern a sidecar. Profiles, minimums and maximums are only for the main container. Invalid
+// settings are always included, because they stop the scale-downs of sidecars too.
 func (a *adaptation) sidecarSettings() (all []*setting) {
 	for _, s := range a.settings {
 		if s.Outcome == TeamInvalid || !slices.Contains([]string{"profile", "min", "max"}, s.kind()) {
@@ -272,7 +284,7 @@ func fieldOf(parent string, r size.Resource) string {
 	return parent + "." + strings.ToLower(r.String())
 }
 
-// source says who gives a field.
+// source says where the value of a field comes from, such as "team, workload" or "policy, line 12".
 func (a *adaptation) source(field string) string {
 	top, _, _ := strings.Cut(field, ".")
 	if top == "teams" {

@@ -17,16 +17,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file finds contradictions within a policy, such as a minimum above the maximum. A policy restricts sizes in one of three ways: by a
+// catalogue, which is a list of fixed sizes, by a fixed amount of memory for each core, or by steps to which amounts are rounded. Its rule
+// is the method that computes sizes from usage. A maximum of 0 means none.
+
 // checker finds mistakes in a policy whose values could all be read.
 type checker struct {
-	*yamlfile.Reader
+	*yamlfile.Reader // collects the problems; its Places say where the file sets each field, and whether the value was unreadable (Wrong)
 
 	path   string // of the policy, such as policies[0]
 	policy *recommender.Policy
 	failed *bool // if it is not nil, a problem sets it to true and is not reported
 }
 
-// fitsTogether reports whether a policy that a team has changed still passes some checks.
+// fitsTogether reports whether a policy that a team's annotations have changed still passes the given checks. It reports no problems.
 func fitsTogether(policy *recommender.Policy, checks ...func(checker)) bool {
 	c := checker{Reader: &yamlfile.Reader{}, policy: policy, failed: new(bool)}
 	for _, check := range checks {
@@ -41,6 +45,7 @@ func check(r *yamlfile.Reader, path string, policy *recommender.Policy) {
 	for field, text := range unused(policy) {
 		c.require(false, text, field)
 	}
+	// If a minimum is above its maximum, no size can lie between them, and further messages would only repeat that.
 	if crossed := c.checkBounds(); !crossed {
 		c.checkCatalogueEntries()
 		c.checkSizes()
@@ -115,7 +120,7 @@ func (c checker) require(ok bool, text string, fields ...string) {
 	for _, field := range fields {
 		where, given := findPlace(c.Places, c.path, field)
 		if where.Wrong {
-			return
+			return // The value could not be read. That has been reported, and is probably the cause.
 		}
 		if given {
 			found = append(found, field)
@@ -139,7 +144,7 @@ func unused(p *recommender.Policy) map[string]string {
 	return nil
 }
 
-// checkBounds reports whether a minimum is above its maximum, which is a problem.
+// checkBounds reports a problem for each minimum that is above its maximum, and returns true if there is one.
 func (c checker) checkBounds() bool {
 	crossed := false
 	for _, r := range size.Resources {
@@ -154,6 +159,7 @@ func (c checker) checkBounds() bool {
 	return crossed
 }
 
+// checkMinHours checks the minimums that apply only during certain hours. Groups are further sets of replicas beside a service.
 func (c checker) checkMinHours() {
 	for i, minimum := range c.policy.MinHours {
 		item := fmt.Sprintf("min_hours[%d]", i)
@@ -169,7 +175,7 @@ func (c checker) checkMinHours() {
 	}
 }
 
-// bounds names what limits CPU and memory, for problems with everything that has to lie in between.
+// bounds are the fields at which a problem may be placed if no size lies between the minimum and the maximum.
 var bounds = []string{"min.cpu", "min.memory", "max.cpu", "max.memory"}
 
 func (c checker) between() string {
@@ -184,17 +190,20 @@ func (c checker) checkCatalogueEntries() {
 	}
 }
 
+// checkCatalogue checks that at least one size of the catalogue lies between the minimum and the maximum.
 func (c checker) checkCatalogue() {
 	low, high := c.policy.Min, c.policy.Max
 	inside := false
 	for _, entry := range c.policy.Catalogue {
-		inside = inside || low.CPUMillis <= entry.CPUMillis && (entry.CPUMillis <= high.CPUMillis || high.CPUMillis == 0) &&
-			low.MemoryBytes <= entry.MemoryBytes && (entry.MemoryBytes <= high.MemoryBytes || high.MemoryBytes == 0)
+		cpuFits := low.CPUMillis <= entry.CPUMillis && (entry.CPUMillis <= high.CPUMillis || high.CPUMillis == 0)
+		memoryFits := low.MemoryBytes <= entry.MemoryBytes && (entry.MemoryBytes <= high.MemoryBytes || high.MemoryBytes == 0)
+		inside = inside || (cpuFits && memoryFits)
 	}
 	c.require(inside, "no size of the catalogue "+c.between()+": change one of them", append([]string{"catalogue"}, bounds...)...)
 }
 
-// checkRatio checks that some steps of CPU lie between the bounds together with their memory.
+// checkRatio checks a policy with a fixed amount of memory for each core. Each size is then a number of CPU steps with the memory that goes
+// with them. At least one such number has to satisfy the bounds of both resources.
 func (c checker) checkRatio() {
 	low, high, ratio := c.policy.Min, c.policy.Max, c.policy.MemoryPerCore
 	if high.CPUMillis == 0 {
@@ -205,9 +214,10 @@ func (c checker) checkRatio() {
 	}
 	step := float64(max(c.policy.Step.CPUMillis, 1))
 	memoryStep := step / 1000 * float64(ratio)
-	least := math.Ceil(max(float64(low.CPUMillis)/step, float64(low.MemoryBytes)/memoryStep, 1))
-	most := math.Floor(min(float64(high.CPUMillis)/step, float64(high.MemoryBytes)/memoryStep))
-	c.require(least <= most, fmt.Sprintf("no size with %s for each core %s: change one of them", size.FormatMemory(ratio), c.between()),
+	fewestSteps := math.Ceil(max(float64(low.CPUMillis)/step, float64(low.MemoryBytes)/memoryStep, 1))
+	mostSteps := math.Floor(min(float64(high.CPUMillis)/step, float64(high.MemoryBytes)/memoryStep))
+	c.require(fewestSteps <= mostSteps,
+		fmt.Sprintf("no size with %s for each core %s: change one of them", size.FormatMemory(ratio), c.between()),
 		append([]string{"memory_per_core", "step.cpu"}, bounds...)...)
 }
 
@@ -249,7 +259,9 @@ func (c checker) checkWindow(length time.Duration, field string) {
 	c.require(length > 0 && length%recommender.SlotLength == 0 && length <= recommender.Window, "must be a multiple of 10m, up to 8d", field)
 }
 
-// checkMatch checks that a policy has a name of its own, and that it is for services that no earlier one takes.
+// checkMatch checks the name and the selectors of a policy. A service gets the first policy that matches it, so a policy never applies if
+// an earlier one matches all its services. checkMatch also sets e.isOnlyByName for a policy without selectors, which teams can choose by
+// name.
 func checkMatch(r *yamlfile.Reader, n yamlfile.Node, e *entry, earlier []*entry) {
 	if r.Places[n.Path].Wrong {
 		return
@@ -263,7 +275,7 @@ func checkMatch(r *yamlfile.Reader, n yamlfile.Node, e *entry, earlier []*entry)
 	c.require(e.policy.Name != builtIn.Name, "is reserved for the defaults: choose another one", "name")
 	c.require(!e.includesMain || len(e.containers) > 0 || wrongMatch, "needs containers: without those, a policy is for main containers anyway", "include_main")
 	c.require(!e.includesMain || len(e.policy.Groups.Templates) == 0, "cannot be combined with groups, which belong to a whole workload", "include_main")
-	// Comparing every selector with every other one is quadratic, and aliases let a small file have very many.
+	// Comparing every selector with every other one is quadratic, and YAML aliases let a small file have very many.
 	const maxCompared = 5000
 	compared := e.selectors()
 	for _, other := range earlier {

@@ -15,8 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// profiles are the rules that a policy can name without parameters. The first one of each kind has the defaults for policies
-// that give only some parameters.
+// profiles are the preset rules, which a policy chooses by name, as in `rule: lean`. A rule is the method that computes sizes from usage.
+// A policy may instead name a kind of rule and set some of its parameters. The other parameters then come from the first profile of that
+// kind, unless the file's defaults have a rule of that kind.
 var profiles = []struct {
 	name string
 	rule recommender.Rule
@@ -30,10 +31,11 @@ var profiles = []struct {
 	{"external", external.Rule{MaxAge: external.DefaultMaxAge}},
 }
 
-// byPeak is how all profiles that go by usage size memory.
+// byPeak is how the profiles balanced, lean, live and burstable size memory: by its peak usage, plus a share of that as headroom.
 var byPeak = usagerule.Memory{Headroom: 0.15, SpikyHeadroom: 0.45, RequestWindow: 24 * time.Hour, RequestHeadroom: 0.05, LimitHeadroom: 0.5}
 
-// builtIn has the defaults for all that the file does not give.
+// builtIn has the value of each field that the policy file does not set. Sizes are rounded to Step, or to FineStep where a request is small
+// or cheap to change. SoftMax marks a maximum as only a default, which stops growth but scales no larger service down.
 var builtIn = recommender.Policy{
 	Name:      "default",
 	Rule:      profiles[0].rule,
@@ -56,30 +58,34 @@ var builtIn = recommender.Policy{
 	Groups:      recommender.Groups{Interval: recommender.Directions[time.Duration]{Up: 300 * time.Second, Down: 500 * time.Second}},
 }
 
-// setBuiltInMax gives a policy the built-in maximum of each resource for which the file has none. A minimum above it raises it to twice
-// the minimum, which leaves room to scale up.
+// setBuiltInMax gives a policy the built-in maximum of each resource for which the file has none. If the policy's minimum is above that
+// maximum, the maximum becomes twice the minimum, which leaves room to scale up. places says which fields the file sets, and path is the
+// policy's position in the file, such as policies[0].
 func setBuiltInMax(places map[string]yamlfile.Place, path string, p *recommender.Policy) {
 	resources := []size.Resource{size.CPU, size.Memory}
 	largest := size.Size{CPUMillis: size.MaxCPUMillis, MemoryBytes: size.MaxMemoryBytes}
 	isLarge := func(r size.Resource) bool { return p.Min.Get(r) > builtIn.Max.Get(r) }
-	coupled := len(p.Catalogue) > 0 || p.MemoryPerCore > 0
+	coupled := len(p.Catalogue) > 0 || p.MemoryPerCore > 0 // CPU and memory can change only together.
 	for _, r := range resources {
 		if _, given := findPlace(places, path, "max."+strings.ToLower(r.String())); given {
 			p.SoftMax[r] = false
 		}
 		switch {
-		case !p.SoftMax[r]: // given here or in the defaults
+		case !p.SoftMax[r]: // The file sets the maximum, in this policy or in the defaults.
 		case isLarge(r):
 			p.Max.Set(r, min(2*p.Min.Get(r), largest.Get(r)))
 		case coupled && slices.ContainsFunc(resources, isLarge):
-			p.Max.Set(r, 0) // the other resource bounds it
+			// The large minimum of the other resource may need more of this one than its built-in maximum. So this one gets no maximum (0),
+			// and is bounded through the maximum of the other.
+			p.Max.Set(r, 0)
 		default:
 			p.Max.Set(r, builtIn.Max.Get(r))
 		}
 	}
 }
 
-// dropFineSteps lets the steps that the file gives apply to every rule.
+// dropFineSteps turns the built-in fine step of a resource off if the file sets a step for it. Whoever writes a step expects all sizes to
+// be multiples of it.
 func dropFineSteps(places map[string]yamlfile.Place, path string, p *recommender.Policy) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if _, given := findPlace(places, path, "step."+strings.ToLower(r.String())); given {

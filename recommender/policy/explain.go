@@ -10,7 +10,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// Value is a value of a policy, as the file spells it, and who gives it: a team, the policy, the defaults, or nothing in the file.
+// Value is one field of a policy with its value, as the policy file would spell it. Source says where the value comes from: an annotation
+// of the service's team, a line of the policy or of the defaults, or "built in".
 type Value struct {
 	Field  string `json:"field"`
 	Value  string `json:"value"`
@@ -20,7 +21,8 @@ type Value struct {
 // IsBuiltIn reports whether the file does not set the value.
 func (v Value) IsBuiltIn() bool { return strings.HasSuffix(v.Source, "built in") }
 
-// ExplainMain returns every value that has an effect in the policy that ForMain returns.
+// ExplainMain returns every value that has an effect in the policy of a workload's main container, which is the policy that ForMain
+// returns.
 func (s *Set) ExplainMain(service, container string, labels map[string]string) []Value {
 	a := s.adapt(service, container, labels)
 	return explain(a.policy, &a.central.teams, a.source)
@@ -29,8 +31,8 @@ func (s *Set) ExplainMain(service, container string, labels map[string]string) [
 // Listed is a policy of a file.
 type Listed struct {
 	Policy    *recommender.Policy // shared; it must not be changed
-	Selectors []Value             // those of the fields services, labels, containers and include_main that it has, or else annotation
-	Values    []Value             // as from ExplainMain
+	Selectors []Value             // the fields by which it selects services; without any, the annotation by which a team chooses it
+	Values    []Value             // every value that has an effect
 }
 
 // List returns the policies in the order of the file. The last one has the defaults.
@@ -68,9 +70,12 @@ func (e *entry) selectorValues() (values []Value) {
 	return values
 }
 
+// explain lists the fields of a policy with their sources. It leaves out those that have no effect beside other fields, such as steps
+// beside a list of fixed sizes. teams is the policy's field `teams`, which is listed only if it lets teams set something.
 func explain(policy *recommender.Policy, teams *teamRules, sourceOf func(field string) string) []Value {
 	var values []Value
 	unused, traits, effective := unused(policy), policy.Traits(), *policy
+	// A CPU request (FollowsLoad) or memory request (Burstable) that tracks the usage is rounded to a finer step, so show that step.
 	if traits.FollowsLoad {
 		effective.Step.CPUMillis = cmp.Or(policy.FineStep.CPUMillis, policy.Step.CPUMillis)
 	}
@@ -97,7 +102,7 @@ func leaves(prefix string, all yamlfile.Fields) yamlfile.Fields {
 		switch inner := field.To.(type) {
 		case yamlfile.Fields:
 			found = append(found, leaves(field.Name+".", inner)...)
-		case alike:
+		case alike: // fields that one value can set together, such as mode.cpu and mode.memory
 			found = append(found, leaves(field.Name+".", inner.Fields)...)
 		case rule:
 			found = append(found, leaves(field.Name+".", inner.parts())...)
@@ -108,7 +113,7 @@ func leaves(prefix string, all yamlfile.Fields) yamlfile.Fields {
 	return found
 }
 
-// source says who gives a field of a part of the file, such as policies[0].
+// source says where the value of a field comes from, for one part of the file, such as policies[0]: that part, the defaults, or neither.
 func source(places map[string]yamlfile.Place, part, field string) string {
 	if where, ok := findPlace(places, part, field); ok && part != "defaults" {
 		return fmt.Sprintf("policy, line %d", where.Line)
@@ -119,7 +124,8 @@ func source(places map[string]yamlfile.Place, part, field string) string {
 	return "built in"
 }
 
-// findPlace returns where a part of the file gives a field, alone or together with others.
+// findPlace returns the position at which a part of the file sets a field. A value for a parent counts too: `mode: off` sets mode.cpu. So
+// it shortens the path until places, which has the positions by path, knows it.
 func findPlace(places map[string]yamlfile.Place, part, field string) (yamlfile.Place, bool) {
 	for end := len(field); end > 0; end = strings.LastIndexAny(field[:end], ".[") {
 		if where, ok := places[part+"."+field[:end]]; ok {

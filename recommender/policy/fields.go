@@ -13,12 +13,12 @@ import (
 )
 
 // This file maps each field of a policy in the file to the variable that it is read into. The same list is used to read a policy, and to
-// print it.
+// print it. A conversion such as (*duration)(&p.SurgeWindow) gives a variable the type that parses and prints it (values.go).
 
-// fields are the fields of a policy and of the defaults, without name and selectors.
+// fields returns the fields that a policy and the defaults have in common, which are all but the name and the selectors.
 func (e *entry) fields() yamlfile.Fields { return append(policyFields(&e.policy), e.teams.field()) }
 
-// policyFields are those of them that say how a service is sized.
+// policyFields returns the fields that say how a service is sized, each pointing into p. policy.yaml explains them.
 func policyFields(p *recommender.Policy) yamlfile.Fields {
 	return yamlfile.Fields{
 		{Name: "rule", To: rule{&p.Rule}},
@@ -63,6 +63,7 @@ func sizeFields(s *size.Size) yamlfile.Fields {
 	return append(shapeFields(s), yamlfile.Field{Name: "replicas", To: (*count)(&s.Replicas)})
 }
 
+// shapeFields returns the fields of a size without its replicas.
 func shapeFields(s *size.Size) yamlfile.Fields {
 	return yamlfile.Fields{{Name: "cpu", To: (*cpu)(&s.CPUMillis)}, {Name: "memory", To: (*memory)(&s.MemoryBytes)}}
 }
@@ -89,7 +90,7 @@ func signalMode(m *recommender.Mode) choice[recommender.Mode] {
 	return choice[recommender.Mode]{m, []recommender.Mode{recommender.ModeEnforce, recommender.ModeObserveOnly}}
 }
 
-// always are the hours that a list entry without fields means.
+// always is the whole week in UTC. An item of a list of hours starts from it, so the days, times and zone may be left out.
 var always = recommender.Hours{Days: [7]bool{true, true, true, true, true, true, true}, Zone: time.UTC}
 
 func minimumFields(m *recommender.Minimum) any {
@@ -105,7 +106,8 @@ func hourFields(h *recommender.Hours) yamlfile.Fields {
 	}
 }
 
-// alike are fields of the same kind. A single value is for all of them.
+// alike is a group of fields of the same kind, which one value can set together: `mode: off` is short for `mode: {cpu: off, memory: off,
+// replicas: off}`.
 type alike struct{ yamlfile.Fields }
 
 func (a alike) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
@@ -116,16 +118,16 @@ func (a alike) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	for _, field := range a.Fields {
 		r.Read(n, field.To)
 		if r.Places[n.Path].Wrong {
-			return // wrong for the others as well
+			return // The value is wrong for the other fields too, and one message is enough.
 		}
 	}
 }
 
-// list is a list of values that replaces the one that was there.
+// list reads a YAML list into a slice. The items replace those that a policy has inherited from the defaults, and are not added to them.
 type list[T any] struct {
 	to    *[]T
-	empty T
-	value func(*T) any
+	empty T            // what an item is before its fields are read
+	value func(*T) any // returns what parses and prints an item
 }
 
 func (l list[T]) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
@@ -136,6 +138,7 @@ func (l list[T]) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	}
 }
 
+// target returns the variable behind the field, so that one policy's list can be copied to another.
 func (l list[T]) target() any { return l.to }
 
 func (l list[T]) String() string {

@@ -34,7 +34,7 @@ func groupFields(g *recommender.Groups) yamlfile.Fields {
 	}
 }
 
-// groupName becomes a part of names in Kubernetes.
+// groupName is the name of a group. It becomes a part of the names of Kubernetes objects, so it has to be a short DNS label.
 type groupName string
 
 var validGroupName = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,18}[a-z0-9])?$`)
@@ -49,7 +49,9 @@ func (n *groupName) Set(text string) error {
 	return nil
 }
 
-// isIdle reports whether a field has no effect because the policy has groups, or has none. The defaults may set it for others.
+// isIdle reports whether a field has no effect on a policy, so that explanations leave it out. Without groups, those are the fields about
+// groups. With groups, the service keeps its own CPU and memory, so they are the fields about resizing it. Such a field is no mistake,
+// because the defaults may set it for other policies.
 func isIdle(p *recommender.Policy, field string) bool {
 	if len(p.Groups.Templates) == 0 {
 		return strings.HasPrefix(field, "groups.") || field == "rule.threshold.cpu.templates" || field == "rule.threshold.memory.templates"
@@ -59,6 +61,8 @@ func isIdle(p *recommender.Policy, field string) bool {
 		slices.Contains([]string{"min.cpu", "min.memory", "max.cpu", "max.memory", "mode.cpu", "mode.memory", "rule.threshold.templates"}, field)
 }
 
+// checkGroups checks that the templates have distinct names, and that the policy's rule, which is its method of sizing, can size groups.
+// c.require reports its message, at the first of the given fields that the policy sets, unless the condition holds.
 func (c checker) checkGroups() {
 	const field = "groups.templates"
 	templates := c.policy.Groups.Templates
@@ -66,6 +70,7 @@ func (c checker) checkGroups() {
 	var names []string
 	for i, template := range templates {
 		item := fmt.Sprintf("%s[%d]", field, i)
+		// A name that could not be read (Wrong) is empty too, but has been reported already.
 		c.require(template.Name != "" || c.Places[c.path+"."+item+".name"].Wrong, "has no name: write one such as name: small", item)
 		c.require(template.Name == "" || !slices.Contains(names, template.Name), "has the name of another one: give each template its own", item)
 		names = append(names, template.Name)
@@ -83,7 +88,7 @@ func (c checker) checkGroups() {
 	}
 }
 
-// checkChoice checks that a threshold names templates that exist.
+// checkChoice checks the templates that the rule threshold is told to add replicas to. Each chosen one must be among the policy's names.
 func (c checker) checkChoice(chosen, names []string, field string) {
 	for i, name := range chosen {
 		remedy := "add it to groups.templates"

@@ -13,11 +13,14 @@ import (
 
 // This file decides which services a policy is for, by its globs for names, labels and containers. It also finds a policy that an earlier
 // one hides, and a service that may have got the wrong policy because its labels are missing.
+//
+// An entry is one policy of the file with its selectors, and a service gets the first entry that matches. A service is one container of a
+// workload. Its name has the form tenant/name, such as prod/orders.
 
 // glob is a pattern for a label's value or a container's name.
 type glob struct {
 	text    string
-	prefix  string // of everything that matches
+	prefix  string // the text before the first wildcard, with which every match begins
 	matcher func(pattern, text string) bool
 }
 
@@ -34,21 +37,23 @@ func (g *glob) Set(text string) error {
 }
 
 func (g *glob) match(text string) bool {
+	// Avoid the slower matcher if the glob has no wildcard, or if the text lacks the prefix and so cannot match.
 	if len(g.prefix) == len(g.text) || !strings.HasPrefix(text, g.prefix) {
 		return text == g.text
 	}
 	return g.matcher(g.text, text)
 }
 
-// covers reports whether a glob matches everything that a narrower one matches. Mostly that is so if it matches the text of the
-// narrower one, wildcards and all. Rare cases are missed.
+// covers reports whether g matches everything that the glob narrow matches. It tries narrow as plain text: prod-* matches the text
+// "prod-eu-*", and so covers that glob. The trick is wrong for some wildcards, as prod-? matches the text "prod-*" too. In those cases the
+// result is false unless the globs are equal.
 func (g *glob) covers(narrow string) bool {
 	if !strings.HasPrefix(narrow, g.prefix) {
 		return false
 	}
-	literal := !strings.ContainsAny(narrow, nameglob.Wildcards)
-	comparable := !strings.ContainsAny(g.text, `?[\`) && !strings.ContainsAny(narrow, `[\`)
-	return g.text == narrow || (literal || comparable) && g.match(narrow)
+	isLiteral := !strings.ContainsAny(narrow, nameglob.Wildcards)
+	canTryAsText := !strings.ContainsAny(g.text, `?[\`) && !strings.ContainsAny(narrow, `[\`)
+	return g.text == narrow || ((isLiteral || canTryAsText) && g.match(narrow))
 }
 
 // serviceGlob is a glob for names of services.
@@ -68,7 +73,7 @@ type labelGlobs []labelGlob
 
 type labelGlob struct {
 	name  string
-	alias string // the name as the Prometheus source reports it
+	alias string // the name as kube-state-metrics rewrites it, such as app_kubernetes_io_name
 	glob
 }
 
@@ -80,7 +85,7 @@ func (l *labelGlob) lookUp(labels map[string]string) (value string, ok bool) {
 }
 
 func (l *labelGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
-	for _, pair := range r.Pairs(n, "tier") {
+	for _, pair := range r.Pairs(n, "tier") { // "tier" is the example of a key in error messages.
 		label := labelGlob{name: pair.Key.Value, alias: labelname.ViaPrometheus(pair.Key.Value)}
 		r.Read(pair.Value, &label)
 		*l = append(*l, label)
@@ -95,6 +100,8 @@ func (e *entry) matchContainer(container string) bool {
 	return slices.ContainsFunc(e.containers, func(g containerGlob) bool { return g.match(container) })
 }
 
+// matchMain reports whether the policy can be for a main container of that name. A policy without selectors is only for teams that choose
+// it by name. One that lists containers is only for sidecars, unless it has include_main.
 func (e *entry) matchMain(container string) bool {
 	if e.isOnlyByName {
 		return false
@@ -134,7 +141,7 @@ func (e *entry) covers(other *entry) bool {
 	}
 	services := other.services
 	if len(services) == 0 {
-		services = []serviceGlob{{glob{text: "*/*"}}}
+		services = []serviceGlob{{glob{text: "*/*"}}} // A policy without globs for names is for all names.
 	}
 	for _, service := range services {
 		if !slices.ContainsFunc(e.services, func(g serviceGlob) bool { return g.covers(service.text) }) {
@@ -147,18 +154,20 @@ func (e *entry) covers(other *entry) bool {
 // LabelNames returns the sorted names of all labels that a policy selects by. The slice is shared and must not be changed.
 func (s *Set) LabelNames() []string { return s.labelNames }
 
-// Uncertain returns an error if a policy before the one that a service gets may be meant for it: either labelsMissing is set and the
-// policy selects by a label that is absent, or the name is not of the form tenant/name and resembles one of its patterns. It also
-// fails if the service's team may have settings that could not be read. Such a service should not be scaled down.
+// Uncertain returns an error if a service may have got the wrong policy. Such a service should not be scaled down. There are three cases:
 //
-// For a sidecar the arguments are those of ForSidecar; otherwise container is empty.
+//   - labelsMissing says that its labels could not all be read, and an earlier policy selects by a label that is absent.
+//   - Its name is not of the form tenant/name, and resembles a pattern of an earlier policy.
+//   - Its team may adapt the policy with annotations, and those could not be read.
+//
+// For a sidecar, container is its name, and service and labels are those of the main container. Otherwise container is empty.
 func (s *Set) Uncertain(service, container string, labels map[string]string, labelsMissing bool) error {
 	if container != "" {
 		if err := s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchContainer(container) }); err != nil {
 			return err
 		}
 	}
-	// A sidecar follows its workload's policy in part.
+	// A sidecar inherits some fields, such as the mode, from the main container's policy. So that policy has to be certain too.
 	main := mainContainerIn(labels)
 	if err := s.checkAnnotations(service, main, labels); err != nil {
 		return err
@@ -166,8 +175,8 @@ func (s *Set) Uncertain(service, container string, labels map[string]string, lab
 	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain(main) })
 }
 
-// UncertainMain is like Uncertain, with the arguments of ForMain. It also fails if a policy selects by the name of the main container,
-// and that is unknown.
+// UncertainMain is like Uncertain, but container is the name of the main container, or empty if that is unknown. It also fails if the name
+// is unknown and a policy selects by it.
 func (s *Set) UncertainMain(service, container string, labels map[string]string, labelsMissing bool) error {
 	if container == "" {
 		if names := s.MainContainers(service, labels); len(names) > 0 {
@@ -184,6 +193,7 @@ func (s *Set) UncertainMain(service, container string, labels map[string]string,
 	return s.uncertain(service, labels, labelsMissing, func(e *entry) bool { return e.matchMain(container) })
 }
 
+// uncertain checks each policy before the one that matches the service, and returns the first doubt.
 func (s *Set) uncertain(service string, labels map[string]string, labelsMissing bool, isForContainer func(*entry) bool) error {
 	if !labelsMissing && strings.Count(service, "/") == 1 {
 		return nil
@@ -202,7 +212,7 @@ func (s *Set) uncertain(service string, labels map[string]string, labelsMissing 
 	return nil
 }
 
-// uncertain says why a policy that does not match a service may still be meant for it.
+// uncertain takes a policy that does not match a service. It returns an error if the policy may still be meant for it, and otherwise nil.
 func (e *entry) uncertain(service string, labels map[string]string, labelsMissing bool) error {
 	absent := ""
 	for _, label := range e.labels {
@@ -213,6 +223,7 @@ func (e *entry) uncertain(service string, labels map[string]string, labelsMissin
 			return nil
 		}
 	}
+	// The name matches and no label contradicts the policy, so only the absent label has kept it from matching.
 	if e.matchService(service) {
 		const remedy = "restore the labels, or select the service by name in an earlier policy"
 		return &selectorError{
@@ -235,8 +246,8 @@ func (e *entry) uncertain(service string, labels map[string]string, labelsMissin
 	return nil
 }
 
-// selectorError is about a policy that a service does not have. The details quote its name or its selectors, which may be those of
-// another tenant.
+// selectorError says that another policy may be meant for a service. details quotes that policy's name or selectors, which may belong to
+// another tenant. public says the same without them.
 type selectorError struct{ details, public string }
 
 func (e *selectorError) Error() string { return e.details }

@@ -13,8 +13,12 @@ import (
 
 // The platform can offer policies to teams, in the field teams.policies. A team chooses one with the annotation tidemark.dev/policy. This
 // file applies such an offer: the fields that it spells out replace those of the central policy, which is the one that selects the service.
+//
+// In an adaptation, a.central is the central policy, and a.policy the copy that is being changed. The central policy's field teams.up_to
+// limits what a team can get. Set.gives reports whether a policy spells a field out, and does not only inherit it from the defaults.
 
-// setPolicy lays an offered policy over the one that selects the service, within the bounds for teams.
+// setPolicy applies the annotation s, which names a policy. It copies that policy's fields into a.policy, and cuts them to what teams may
+// have. It fails if the result contradicts itself, and the caller then restores a.policy.
 func (a *adaptation) setPolicy(s *setting) error {
 	if s.text() == a.central.policy.Name {
 		return nil // So a workload can leave the policy that its namespace names.
@@ -36,6 +40,7 @@ func (a *adaptation) setPolicy(s *setting) error {
 	if a.reservesTooMuch(a.central.policy) {
 		return fmt.Errorf("the smallest size of %s is more than your platform lets teams reserve: choose another policy", s.text())
 	}
+	// The chosen policy is accepted. Its modes and its disruption still have to be cut to teams.up_to.
 	a.base = offer
 	for _, r := range size.Resources {
 		a.setModeOf(r, a.policy.Modes.Of(r), s)
@@ -49,11 +54,12 @@ func (s *Set) layOver(p *recommender.Policy, offer *entry) {
 	offered := offer.policy
 	p.Name, p.Rule = offered.Name, s.layRuleOver(p, offer)
 	offered.Rule = p.Rule // Both then have the same fields.
+	// Both lists have the same fields in the same order, so one index serves both.
 	from := leaves("", policyFields(&offered))
 	for i, field := range leaves("", policyFields(p)) {
 		switch {
-		case strings.HasPrefix(field.Name, "rule."), !s.gives(offer, field.Name):
-		case field.Name == "memory_per_core":
+		case strings.HasPrefix(field.Name, "rule."), !s.gives(offer, field.Name): // The rule is set above.
+		case field.Name == "memory_per_core": // This one field is read into two variables.
 			p.MemoryPerCore, p.MemoryPerCoreRange = offered.MemoryPerCore, offered.MemoryPerCoreRange
 		case field.Name == "startup_boost.factor", field.Name == "startup_boost.cpu": // A boost has only one of them.
 			p.StartupBoost.Factor, p.StartupBoost.CPUMillis = offered.StartupBoost.Factor, offered.StartupBoost.CPUMillis
@@ -61,14 +67,16 @@ func (s *Set) layOver(p *recommender.Policy, offer *entry) {
 			variableOf(field.To).Set(variableOf(from[i].To))
 		}
 	}
-	dropFineSteps(s.places, offer.path, p)
+	dropFineSteps(s.places, offer.path, p) // A step that the chosen policy sets replaces the built-in finer steps too.
 }
 
-// layRuleOver returns the rule of a policy with the parameters of an offer, or the offer's rule if that is of another kind.
+// layRuleOver returns the rule, which is the method of sizing, that p gets from the chosen policy. If both rules are of the same kind, the
+// parameters that the chosen policy does not spell out stay those of p. Otherwise the chosen rule replaces that of p.
 func (s *Set) layRuleOver(p *recommender.Policy, offer *entry) recommender.Rule {
 	if !s.writes(offer, "rule") {
 		return p.Rule
 	}
+	// fields point into a copy of the chosen rule, and changed returns that copy.
 	ownKind, own, _ := parameters(p.Rule)
 	kind, fields, changed := parameters(offer.policy.Rule)
 	for i, field := range leaves("rule."+kind+".", fields) {
@@ -76,6 +84,7 @@ func (s *Set) layRuleOver(p *recommender.Policy, offer *entry) recommender.Rule 
 			variableOf(field.To).Set(variableOf(leaves("", own)[i].To))
 		}
 	}
+	// A long memory window is there for the peak of a rare job. It stays under any rule, unless the chosen policy sets a window itself.
 	if _, hasWindow := s.places[offer.path+".rule."+kind+".memory_window"]; hasWindow {
 		return changed()
 	}
@@ -92,11 +101,11 @@ func variableOf(field any) reflect.Value {
 
 // cutMinimums keeps the minimums of an offer within teams.up_to.min. What the service would have without its team is always allowed.
 func (a *adaptation) cutMinimums(s *setting) {
-	own := &a.central.policy
+	central := &a.central.policy
 	cut := func(minimum *size.Size) {
 		for _, r := range size.Resources {
 			bound := a.central.teams.highestMin.Get(r)
-			if most := max(bound, own.Min.Get(r)); bound > 0 && minimum.Get(r) > most {
+			if most := max(bound, central.Min.Get(r)); bound > 0 && minimum.Get(r) > most {
 				minimum.Set(r, most)
 				s.noteCut(describeBound("min", r, most))
 			}
@@ -105,7 +114,7 @@ func (a *adaptation) cutMinimums(s *setting) {
 	cut(&a.policy.Min)
 	a.policy.MinHours = slices.Clone(a.policy.MinHours)
 	for i, minimum := range a.policy.MinHours {
-		if !slices.Contains(own.MinHours, minimum) {
+		if !slices.Contains(central.MinHours, minimum) {
 			cut(&a.policy.MinHours[i].Size)
 		}
 	}
@@ -114,19 +123,19 @@ func (a *adaptation) cutMinimums(s *setting) {
 // keepOwnBounds narrows an offer to the minimums and maximums that the central policy itself sets. A policy often inherits its list of
 // offers from the defaults, and a team could otherwise escape those bounds by choosing one.
 func (a *adaptation) keepOwnBounds() {
-	own := &a.central.policy
-	if own.Name == builtIn.Name {
-		return
+	central := &a.central.policy
+	if central.Name == builtIn.Name {
+		return // No policy selects the service, and a chosen policy may replace the bounds of the defaults.
 	}
 	for _, r := range size.Resources {
 		if a.set.gives(a.central, fieldOf("min", r)) {
-			a.policy.Min.Set(r, max(a.policy.Min.Get(r), own.Min.Get(r)))
+			a.policy.Min.Set(r, max(a.policy.Min.Get(r), central.Min.Get(r)))
 		}
-		if most := own.Max.Get(r); most > 0 && a.set.gives(a.central, fieldOf("max", r)) {
+		if most := central.Max.Get(r); most > 0 && a.set.gives(a.central, fieldOf("max", r)) {
 			a.policy.Max.Set(r, min(cmp.Or(a.policy.Max.Get(r), most), most))
 		}
 	}
-	for _, minimum := range own.MinHours {
+	for _, minimum := range central.MinHours {
 		if a.set.gives(a.central, "min_hours") && !slices.Contains(a.policy.MinHours, minimum) {
 			a.policy.MinHours = append(a.policy.MinHours, minimum)
 		}

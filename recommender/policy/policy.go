@@ -1,4 +1,5 @@
-// Package policy reads the policy file, which says how each service is sized.
+// Package policy reads the policy file, which says how each service is sized. A service is one container of a workload. The file has a list
+// of policies, each of which selects some services, and defaults, from which the policies inherit.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package policy
@@ -16,27 +17,27 @@ type Set struct {
 	Hold bool
 	// HoldCause names what keeps Hold in force, as in "the policy file has `hold: true`".
 	HoldCause string
-	// DefaultMode is the mode of each resource for which the file gives none.
+	// DefaultMode is the mode, such as enforce or observe-only, of each resource for which the file sets none.
 	DefaultMode recommender.Mode
 
 	entries    []*entry                  // in the order of the file; the last one has the defaults and matches every service
-	places     map[string]yamlfile.Place // of the values in the file, for ExplainMain
-	labelNames []string
+	places     map[string]yamlfile.Place // where the file sets each field, by a path such as policies[0].min.cpu
+	labelNames []string                  // the labels by which any policy selects services, sorted
 	byName     map[string]*entry
 }
 
 // entry is a policy and the services that it is for.
 type entry struct {
-	path       string          // policies[0]
+	path       string          // its position in the file, such as policies[0]
 	services   []serviceGlob   // any of them must match
 	labels     labelGlobs      // all of them must match
 	containers []containerGlob // if there are any, the policy is only for those sidecars of the services
-	// includesMain says that a container that is named need not be a sidecar.
+	// includesMain says that containers also matches main containers, and not only sidecars.
 	includesMain bool
-	// isOnlyByName says that it has no selectors, and is for the services whose teams name it.
+	// isOnlyByName says that the policy has no selectors. It applies only where a team chooses it with the annotation tidemark.dev/policy.
 	isOnlyByName bool
 	policy       recommender.Policy
-	teams        teamRules
+	teams        teamRules // what teams may change in this policy with annotations
 }
 
 // Load reads a policy file, or returns the policies that apply without one if the path is empty. See [Parse] for the default mode and
@@ -71,16 +72,18 @@ func (s *Set) base() recommender.Policy {
 	return p
 }
 
-// WithHold returns the same policies under a hold that does not come from their file.
+// WithHold returns the same policies with Hold set, so that no service may change, for a cause outside of the file.
 func (s *Set) WithHold(cause string) *Set {
 	held := *s
 	held.Hold, held.HoldCause = true, cause
 	return &held
 }
 
-// ForMain returns the policy of a service: the first that matches its name and labels, or else the defaults, with what its team has set
-// in those labels. It is shared and must not be changed. Policies with include_main select by the name of the main container, which is
-// empty if it is unknown.
+// ForMain returns the policy of a workload's main container. That is the first policy that matches the service's name and labels, or else
+// the defaults, adapted by the annotations of the service's team, which arrive among the labels. The result is shared and must not be
+// changed.
+//
+// container is the name of the main container, or empty if that is unknown. Only policies with include_main select by it.
 func (s *Set) ForMain(service, container string, labels map[string]string) *recommender.Policy {
 	return s.adapt(service, container, labels).policy
 }

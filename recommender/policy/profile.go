@@ -6,7 +6,8 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Profile returns the rule that a policy file means by a name such as "lean", or nil.
+// Profile returns the rule of a profile such as "lean", or nil if there is none of that name. A rule is a method of computing sizes from
+// usage, and a profile is a rule with preset parameters, which a policy file can choose by name.
 func Profile(name string) recommender.Rule {
 	for _, profile := range profiles {
 		if profile.name == name {

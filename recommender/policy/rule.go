@@ -14,8 +14,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/rules/usagerule"
 )
 
-// This file reads the field rule of a policy. Its value is either the name of a profile, such as `lean`, or one rule with parameters, such
-// as `{usage: {cpu_headroom: 20%}}`.
+// This file reads the field `rule` of a policy, which chooses the method that computes sizes from usage. Its value is either one kind of
+// rule with parameters, such as `{usage: {cpu_headroom: 20%}}`, or the name of a profile, such as `lean`, which is a preset rule.
+//
+// The reader's map Places records, by path, where the file sets each field. Explanations use it to say which line a value comes from.
 
 // parameters returns the name that a rule has in the file, and the fields of its parameters. The fields point into a copy of the rule.
 // After the caller has set some, changed returns that copy.
@@ -61,6 +63,7 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 	}
 }
 
+// liveName returns the name of a Live rule. The file has two names for that one type, with and without Burstable.
 func liveName(r usagerule.Live) string {
 	if r.Burstable {
 		return "burstable"
@@ -96,7 +99,7 @@ func templateFields(t *threshold.Template) any {
 	}
 }
 
-// rule is the name of a profile, or the name of a rule with parameters.
+// rule reads the field `rule` into the variable that to points at.
 type rule struct{ to *recommender.Rule }
 
 func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
@@ -104,23 +107,24 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 		v.readProfile(r, n)
 		return
 	}
-	if n.Kind != yaml.MappingNode || len(n.Content) != 2 {
+	if n.Kind != yaml.MappingNode || len(n.Content) != 2 { // exactly one key and its value
 		r.Failf(n, "is not a rule: write %s, or one rule with parameters, such as {usage: {cpu_headroom: 20%%}}", yamlfile.OneOf(profileNames()))
 		return
 	}
-	// What is not given stays as the defaults have it if they have the same rule.
-	starts := []recommender.Rule{*v.to}
+	// The parameters that the file leaves out come from the first of these rules that is of the named kind: the rule that the policy has
+	// inherited from the defaults, and then the profiles.
+	bases := []recommender.Rule{*v.to}
 	for _, profile := range profiles {
-		starts = append(starts, profile.rule)
+		bases = append(bases, profile.rule)
 	}
 	var known []string
-	pairs := r.Pairs(n, "usage")
+	pairs := r.Pairs(n, "usage") // "usage" is the example of a key in error messages.
 	if len(pairs) == 0 {
 		return
 	}
 	key := pairs[0].Key
-	for _, start := range starts {
-		name, fields, changed := parameters(start)
+	for _, base := range bases {
+		name, fields, changed := parameters(base)
 		if name == key.Value {
 			r.Read(pairs[0].Value, fields)
 			honourHeadrooms(r, pairs[0].Value.Path, fields)
@@ -145,7 +149,7 @@ func honourHeadrooms(r *yamlfile.Reader, path string, fields yamlfile.Fields) {
 		where, isReplaced := r.Places[path+"."+replacedBy[field.Name]]
 		if _, isGiven := r.Places[path+"."+field.Name]; isReplaced && !isGiven {
 			reflect.ValueOf(field.To).Elem().SetZero()
-			r.Places[path+"."+field.Name] = where
+			r.Places[path+"."+field.Name] = where // The 0 comes from the line with the fixed headroom.
 		}
 	}
 }
@@ -157,11 +161,13 @@ func (v rule) readProfile(r *yamlfile.Reader, n yamlfile.Node) {
 		return
 	}
 	*v.to = profile
+	// Record the position under the kind of rule, as for a rule with parameters, so that all its parameters are traced to this line.
 	delete(r.Places, n.Path)
 	name, _, _ := parameters(profile)
 	r.Places[n.Path+"."+name] = n.Place()
 }
 
+// parts returns the rule as the file would spell it out: one field, named after its kind, that has the parameters.
 func (v rule) parts() yamlfile.Fields {
 	name, values, _ := parameters(*v.to)
 	return yamlfile.Fields{{Name: name, To: values}}

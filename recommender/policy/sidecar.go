@@ -10,21 +10,24 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// ForSidecar returns the policy of a container beside the main one. Service and labels are those of the main container, whose
-// name is in the label tidemark.dev/main-container.
+// ForSidecar returns the policy of a sidecar, which is any container beside a workload's main one. The argument container is the sidecar's
+// name. service and labels are those of the main container, whose name is in the label tidemark.dev/main-container.
 //
-// What may be changed, and when, follows the policy of that service. Rule and bounds do not, as they were written for another
-// program: they come from the first policy that names the container, or else they are built in and none of the sidecar's limits falls.
-// A sidecar never changes the number of replicas.
+// The sidecar inherits from the main container's policy what may be changed, and when. It does not inherit the rule (the method of sizing),
+// the minimums or the maximums, because those were written for another program. They come from the first policy that lists the sidecar
+// under containers. Without such a policy they are built in, and no limit of the sidecar is lowered. A sidecar never changes the number of
+// replicas.
 func (s *Set) ForSidecar(service, container string, labels map[string]string) *recommender.Policy {
 	adapted := s.adapt(service, mainContainerIn(labels), labels)
 	p := s.forSidecar(&adapted, service, container, labels)
+	// Central is the policy without the team's annotations, and is nil if there are none. The sidecar needs that version too.
 	if adapted.policy.Central != nil {
 		p.Central = s.forSidecar(adapted.withoutSettings(), service, container, labels)
 	}
 	return p
 }
 
+// forSidecar builds the sidecar's policy from adapted, which is the main container's policy with its team's annotations.
 func (s *Set) forSidecar(adapted *adaptation, service, container string, labels map[string]string) *recommender.Policy {
 	main, named := adapted.policy, s.findSidecar(service, container, labels)
 	p := builtIn
@@ -37,10 +40,13 @@ func (s *Set) forSidecar(adapted *adaptation, service, container string, labels 
 			inherit(&p, main)
 		}
 	}
-	adapted.restrain(&p)
+	adapted.restrain(&p) // Allow no bolder mode or disruption than the team has chosen for its workload.
 	adapted.applyOptOut(&p)
+	// If the main container's CPU tracks the load by resizes in place, routine changes of the sidecar must not restart the pod either.
 	p.MainFollowsLoad = main.Traits().FollowsLoad
-	if mainContainerIn(labels) == "" { // Not every stored size names it, so any of these policies may be the workload's.
+	// The name of the main container may be unknown. Any policy that selects by that name may then be the workload's, so take the most
+	// cautious values among them.
+	if mainContainerIn(labels) == "" {
 		for _, name := range s.MainContainers(service, labels) {
 			if name == container {
 				continue // This one is the sidecar.
@@ -52,6 +58,7 @@ func (s *Set) forSidecar(adapted *adaptation, service, container string, labels 
 			}
 		}
 	}
+	// A workload with groups grows by getting further sets of replicas, and its own pods keep their size.
 	if len(main.Groups.Templates) > 0 {
 		p.Modes.CPU, p.Modes.Memory = recommender.ModeObserveOnly, recommender.ModeObserveOnly
 		for _, r := range []size.Resource{size.CPU, size.Memory} {
@@ -109,7 +116,7 @@ func (s *Set) findSidecar(service, container string, labels map[string]string) *
 	return nil
 }
 
-// gives reports whether there is a policy, and it sets the field itself.
+// gives reports whether a policy in the file sets a field itself, and does not only inherit it from the defaults. It is false for nil.
 func (s *Set) gives(e *entry, field string) bool {
 	if e == nil {
 		return false
@@ -135,10 +142,15 @@ func (e *entry) coversContainers(other *entry) bool {
 			return false
 		}
 	}
-	return len(e.containers) == 0 || len(other.containers) > 0 && (e.includesMain || !other.includesMain)
+	if len(e.containers) == 0 {
+		return true // The other policy has passed the loop, so it lists none either. Both are for all main containers.
+	}
+	// e is only for the containers that it lists, and for main containers among them only with include_main.
+	return len(other.containers) > 0 && (e.includesMain || !other.includesMain)
 }
 
-// MainContainers returns the names and globs of main containers for which a service has another policy than with an unknown one.
+// MainContainers is for a service whose main container has an unknown name. It returns the names and globs of main containers with which
+// the service would get another policy, because a policy with include_main selects by them.
 func (s *Set) MainContainers(service string, labels map[string]string) (names []string) {
 	for _, e := range s.entries {
 		if !e.includesMain || e.matchMain("") || !e.match(service, labels) {

@@ -13,10 +13,15 @@ import (
 
 // A team can narrow the range of its service's sizes with settings such as tidemark.dev/min-memory and tidemark.dev/max-cpu. This file
 // applies those, within the bounds that the platform has written in the policy file.
+//
+// A setting is one such annotation, and its origin is the object that carries it: the workload, its pods or its namespace. In an
+// adaptation, a.policy is the policy that is being changed, and a.unbounded the same before any of the team's minimums and maximums. A
+// maximum of 0 means none.
 
 // rejectCrossedBounds rejects a minimum and a maximum on the same object if the minimum is higher. Either may have the typo, so neither
 // applies.
 func (a *adaptation) rejectCrossedBounds() {
+	// find returns the setting of an object for a field such as min.cpu, with its amount. It skips settings that are already rejected.
 	find := func(origin labelname.Origin, field string) (*setting, int64) {
 		for _, s := range a.settings {
 			if s.origin != origin || s.Outcome != "" {
@@ -56,11 +61,12 @@ func (a *adaptation) setBound(s *setting) error {
 		low, high, opposite = a.policy.Min.Get(r), granted, a.setBy[fieldOf("min", r)]
 	}
 	if high > 0 && low > high {
+		// The bound contradicts the opposite one, which takes precedence and has been applied already.
 		s.conclude(TeamOverridden, "is overridden by %s", opposite)
 		return nil
 	}
 	if high != a.policy.Max.Get(r) {
-		a.policy.SoftMax[r] = false
+		a.policy.SoftMax[r] = false // The maximum is now somebody's choice. Unlike a built-in one, it scales a larger service down.
 	}
 	a.policy.Min.Set(r, low)
 	a.policy.Max.Set(r, high)
@@ -78,10 +84,13 @@ func (a *adaptation) setBound(s *setting) error {
 	return nil
 }
 
-// reservesTooMuch reports whether the team's settings have pushed the smallest size of the policy above teams.up_to.min, while that of the
-// earlier policy was within it. That can happen although each minimum is within its bound: the next size of a catalogue may be larger, or
-// more memory may bring more CPU with it.
+// reservesTooMuch reports whether the team's settings have pushed the smallest size of the policy above teams.up_to.min, the highest
+// minimum that teams may set. It is false if the earlier policy had no size that small either.
+//
+// That can happen although each minimum is within its bound. In a list of fixed sizes, the next size may be much larger. With a fixed
+// amount of memory for each core, more memory brings more CPU with it.
 func (a *adaptation) reservesTooMuch(earlier recommender.Policy) bool {
+	// Use teams.up_to.min as the maximum, and see whether the policy still allows any size.
 	hasSmallSize := func(p recommender.Policy) bool {
 		for _, r := range size.Resources {
 			p.Max.Set(r, cmp.Or(a.central.teams.highestMin.Get(r), p.Max.Get(r)))
@@ -91,7 +100,8 @@ func (a *adaptation) reservesTooMuch(earlier recommender.Policy) bool {
 	return !hasSmallSize(*a.policy) && hasSmallSize(earlier)
 }
 
-// grant returns the amount within the central bounds that is nearest to the minimum or maximum that a team wants.
+// grant returns the minimum or maximum that a team gets: the amount nearest to the wanted one within the policy's own bounds. A minimum
+// also stays within teams.up_to.min. A maximum stays high enough for the minimums that the policy has for certain hours.
 func (a *adaptation) grant(kind string, r size.Resource, wanted int64) int64 {
 	base := &a.unbounded
 	granted := min(wanted, cmp.Or(base.Max.Get(r), wanted))
@@ -131,8 +141,9 @@ func (a *adaptation) parseBound(s *setting) (r size.Resource, amount int64, err 
 	}
 }
 
-// parseCPU reads a team's amount of CPU. Hundreds of cores are a mistake, unless the platform has written a maximum that allows them.
-// Cutting them to the bound would give the service the most that it can get.
+// parseCPU reads a team's amount of CPU. 100 cores or more are an error, since "500" nearly always means 500m. Merely cutting such a
+// minimum to the policy's maximum would give the service the most that it can get. They are accepted if the platform has written a maximum
+// that allows them, as opposed to the built-in one (SoftMax).
 func (a *adaptation) parseCPU(text string) (int64, error) {
 	if a.unbounded.SoftMax[size.CPU] {
 		return ParseCPU(text)

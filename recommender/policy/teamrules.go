@@ -10,18 +10,21 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// teamRules are the field teams of a policy: what the teams of its services may set for themselves, and how far.
+// teamRules holds the field `teams` of a policy. The platform writes the policy file, and this field says what the teams that own the
+// services may change with annotations, such as tidemark.dev/min-memory, and how far.
 type teamRules struct {
-	maySet   []string // of labelname.TeamSettingKinds
-	policies []string
-	profiles []string
+	maySet   []string // the kinds of annotation that are allowed, such as "mode" or "min"
+	policies []string // the policies that a team may choose by name
+	profiles []string // the preset methods of sizing that a team may choose, such as "lean"
 
+	// These are the field teams.up_to: the most that a team may ask for.
 	boldestModes      recommender.Modes
 	boldestDisruption recommender.Disruption
-	highestMin        size.Size // 0 leaves it to the policy's maximum
+	highestMin        size.Size // Where an amount is 0, only the policy's maximum limits a team's minimum.
 }
 
-// builtInTeamRules allow nothing. Their profiles are those that size CPU and memory from usage.
+// builtInTeamRules allow nothing, as maySet is empty. The other fields are the defaults for a policy that allows something. The profiles
+// are those that size CPU and memory from usage.
 var builtInTeamRules = teamRules{
 	profiles:          []string{"balanced", "lean", "stable", "live", "burstable"},
 	boldestModes:      builtIn.Modes,
@@ -29,7 +32,7 @@ var builtInTeamRules = teamRules{
 	highestMin:        size.Size{Replicas: 10}, // Most policies have no maximum of replicas that would catch a typo.
 }
 
-// These are in the order of how much they let Tidemark do.
+// These list the modes and the ways to disrupt pods, from the one that lets Tidemark do least to the boldest, which lets it do most.
 var (
 	modesByBoldness       = []recommender.Mode{recommender.ModeOff, recommender.ModeObserveOnly, recommender.ModeUpOnly, recommender.ModeEnforce}
 	disruptionsByBoldness = []recommender.Disruption{recommender.DisruptionNone, recommender.DisruptionRolling, recommender.DisruptionRestart}
@@ -68,6 +71,7 @@ func checkTeamRules(r *yamlfile.Reader, all []*entry, byName map[string]*entry) 
 		}
 	}
 	for _, e := range all {
+		// A policy without selectors applies only where a team chooses it, so some policy has to list it in teams.policies.
 		if e.isOnlyByName && !offered[e.policy.Name] {
 			r.FailAt(r.Places[e.path], e.path,
 				`selects no service: write services: ["prod/orders-*"], labels: {tier: gold}, or both; settings for all services belong in defaults`)
@@ -77,6 +81,7 @@ func checkTeamRules(r *yamlfile.Reader, all []*entry, byName map[string]*entry) 
 
 func (e *entry) checkTeamRules(r *yamlfile.Reader, byName map[string]*entry) {
 	c := checker{Reader: r, path: e.path, policy: &e.policy}
+	// Only the policy that selects a workload decides what its team may set. c.require reports a field only if this policy sets it.
 	if e.isForSidecars() || e.isOnlyByName {
 		for _, field := range leaves("", yamlfile.Fields{e.teams.field()}) {
 			c.require(false, "has no effect here: write it in the defaults, or in the policy that selects the team's workloads", field.Name)
@@ -90,11 +95,12 @@ func (e *entry) checkTeamRules(r *yamlfile.Reader, byName map[string]*entry) {
 		c.require(len(e.teams.profiles) > 0, "offers no profile to choose from: list some in teams.profiles", "teams.profiles", "teams.may_set")
 	}
 	if _, given := findPlace(r.Places, e.path, "teams.policies"); !given {
-		return
+		return // The list is inherited, and is checked with the defaults.
 	}
 	for i, name := range e.teams.policies {
 		field := fmt.Sprintf("teams.policies[%d]", i)
 		if named := byName[name]; named == nil {
+			// An empty name is one that could not be read, which has been reported already.
 			c.require(name == "", fmt.Sprintf("there is no policy %q: add it to policies, or correct the name", name), field)
 		} else {
 			c.require(len(named.containers) == 0, fmt.Sprintf("the policy %s is only for certain containers: list one for whole workloads", name), field)

@@ -28,13 +28,14 @@ type TeamOutcome string
 // The outcomes.
 const (
 	TeamApplied    TeamOutcome = "applied"
-	TeamCut        TeamOutcome = "cut"        // it applies as far as the central policy allows
+	TeamCut        TeamOutcome = "cut"        // it applies only as far as the platform's policy for the service allows
 	TeamOverridden TeamOutcome = "overridden" // another setting of the team wins
-	TeamIgnored    TeamOutcome = "ignored"    // the central policy does not let teams set it
-	TeamInvalid    TeamOutcome = "invalid"    // it holds scale-downs until it is corrected
+	TeamIgnored    TeamOutcome = "ignored"    // that policy does not let teams set it
+	TeamInvalid    TeamOutcome = "invalid"    // it is wrong, and the service is not scaled down until it is corrected
 )
 
-// TeamSettings returns the settings in the labels of a service, for the arguments of ForMain.
+// TeamSettings returns the settings of a service's team, with their outcomes. Annotations arrive among the labels, under names such as
+// tidemark.dev/workload.min-memory. container is the name of the main container, or empty if that is unknown.
 func (s *Set) TeamSettings(service, container string, labels map[string]string) (all []TeamSetting) {
 	for _, setting := range s.adapt(service, container, labels).settings {
 		all = append(all, setting.TeamSetting)
@@ -56,13 +57,14 @@ type setting struct {
 	TeamSetting
 
 	origin    labelname.Origin
-	shortName string // min-memory
+	shortName string // the name without its prefix, such as min-memory
 }
 
-// maxSettings is how many settings of a service are read. All origins together can only exceed it with misspelled names.
+// maxSettings is how many settings of a service are read. All valid names in all origins together are fewer, so only misspelled ones are
+// lost.
 const maxSettings = 64
 
-// readSettings returns the settings in labels. One that wins over another comes before it.
+// readSettings returns the settings in labels. Where two set the same field, the one that takes precedence comes first.
 func (s *Set) readSettings(labels map[string]string) (all []*setting) {
 	for label, value := range labels {
 		origin, name, ok := labelname.CutTeamSetting(label)
@@ -70,23 +72,24 @@ func (s *Set) readSettings(labels map[string]string) (all []*setting) {
 			continue
 		}
 		if _, isSelector := slices.BinarySearch(s.labelNames, label); isSelector {
-			continue // The policy file has given this label a meaning of its own.
+			continue // A policy selects services by this label, so it is no setting.
 		}
 		const maxLength = 80 // No valid name or value is longer.
 		name, value = phrase.Shorten(name, maxLength), phrase.Shorten(value, maxLength)
 		fullName := labelname.OwnPrefix + name
-		if labelname.HasWrongDomain(name) {
+		if labelname.HasWrongDomain(name) { // A name such as tidemark.io/mode still has its domain.
 			fullName = name
 		}
 		all = append(all, &setting{TeamSetting{Name: fullName, Origin: origin.String(), Value: value}, origin, name})
 	}
 	slices.SortFunc(all, func(a, b *setting) int {
-		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(b.Name, a.Name)) // So mode-cpu comes before mode.
+		return cmp.Or(cmp.Compare(a.rank(), b.rank()), cmp.Compare(b.Name, a.Name)) // Names descend, so that mode-cpu wins over mode.
 	})
 	return all[:min(len(all), maxSettings)]
 }
 
-// rank is lowest for the origin that wins. Misspelled settings come last.
+// rank orders settings by precedence, lowest first: the workload's annotations, the pods', labels, and the namespace's. Misspelled settings
+// come last.
 func (s *setting) rank() int {
 	rank := slices.Index(labelname.Origins, s.origin)
 	if !s.isKnown() {
@@ -109,7 +112,7 @@ func (s *setting) suggestName() string {
 	return "write " + yamlfile.OneOf(labelname.TeamSettings)
 }
 
-// kind returns the word by which teams.may_set allows the setting.
+// kind returns the word by which the policy's field teams.may_set allows the setting, such as "min" for min-memory.
 func (s *setting) kind() string {
 	kind, _, _ := strings.Cut(s.shortName, "-")
 	return kind
@@ -118,7 +121,7 @@ func (s *setting) kind() string {
 // text returns the value without the line break that a block scalar of YAML ends with.
 func (s *setting) text() string { return strings.TrimSpace(s.Value) }
 
-// fields returns the fields of a policy that the setting gives.
+// fields returns the fields of a policy that the setting sets, such as min.memory for min-memory.
 func (s *setting) fields() []string {
 	switch s.shortName {
 	case "mode":
@@ -148,7 +151,8 @@ func (s *setting) noteCut(granted string) {
 
 func (s *setting) reject(err error) { s.conclude(TeamInvalid, "is wrong: %v", err) }
 
-// teamReasons returns a reason for the invalid settings, and one for those that the central policy limits, if there are such.
+// teamReasons returns up to two reasons to show with the service's recommendations. One lists the invalid settings, and the other those
+// that are cut or ignored.
 func teamReasons(settings []*setting) (reasons []recommender.Reason) {
 	add := func(code, consequence string, outcomes ...TeamOutcome) {
 		var messages []string
@@ -170,7 +174,9 @@ func teamReasons(settings []*setting) (reasons []recommender.Reason) {
 	return reasons
 }
 
-// checkAnnotations fails if the team of a service may have settings that its source cannot see.
+// checkAnnotations fails if the team of a service may have settings that are unknown, because the source, which is the program that reports
+// the service, cannot read annotations. The source then names what it lacks in a label: a Kubernetes resource, or a series of
+// kube-state-metrics, whose names begin with kube_.
 func (s *Set) checkAnnotations(service, container string, labels map[string]string) error {
 	missing := labels[labelname.AnnotationsMissing]
 	if missing == "" || !s.find(service, container, labels).teams.allowAnything() {

@@ -17,7 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Each type here is a flag.Value for a single word of the file. An error of Set says what is wrong and what would be right.
+// Each type here is a flag.Value for a single value of the policy file. An error of Set says what is wrong and what would be right.
 
 type cpu int64
 
@@ -32,7 +32,8 @@ func (m *memory) String() string        { return size.FormatMemory(int64(*m)) }
 // memoryPerCore is an amount, or a range such as 1Gi-6.5Gi.
 type memoryPerCore struct{ *recommender.Policy }
 
-var amountRange = regexp.MustCompile(`^(.*[^eE\s])\s*-\s*(.+)$`) // and not an exponent, as in 1e-3
+// amountRange splits a range at its dash. A dash after an e belongs to an exponent, as in 1e-3.
+var amountRange = regexp.MustCompile(`^(.*[^eE\s])\s*-\s*(.+)$`)
 
 func (m memoryPerCore) Set(text string) error {
 	ends := amountRange.FindStringSubmatch(text)
@@ -48,7 +49,8 @@ func (m memoryPerCore) Set(text string) error {
 	if err != nil {
 		return err
 	}
-	if low == 0 || high < 2*low { // In a narrower one, rounding one resource up could push the other one out.
+	// In a narrower range, rounding CPU or memory up to get the ratio into the range could take the ratio past the other end.
+	if low == 0 || high < 2*low {
 		return fmt.Errorf("%.40q is no range of memory for each core: write one whose end is at least twice its beginning, such as 1Gi-6.5Gi, or one amount", text)
 	}
 	m.MemoryPerCore, m.MemoryPerCoreRange = 0, [2]int64{low, high}
@@ -62,7 +64,8 @@ func (m memoryPerCore) String() string {
 	return size.FormatMemory(m.MemoryPerCore)
 }
 
-// nodeLabel is the name of a label of nodes. It is empty for the word byPool.
+// nodeLabel is the name of the label of nodes that tells their pools apart. The default, which the file spells as "by-pool", is stored as
+// "".
 type nodeLabel string
 
 const byPool = "by-pool"
@@ -99,13 +102,15 @@ type share float64
 
 func (s *share) Set(text string) error { return assign(s, text, parseShare) }
 func (s *share) String() string {
-	const digits = 1e10 // more than people write, and too few to show how binary numbers are rounded
+	// Round to ten digits, so that 7% is not printed as 7.000000000000001%. People write fewer digits than that.
+	const digits = 1e10
 	return strconv.FormatFloat(math.Round(float64(*s)*digits)/(digits/100), 'f', -1, 64) + "%"
 }
 
 func parseShare(text string) (float64, error) {
-	const most = 100
+	const most = 100 // 10000%
 	number, isPercentage := strings.CutSuffix(text, "%")
+	// The exponent divides by 100 without the rounding error of a division.
 	value, err := strconv.ParseFloat(strings.TrimSpace(number)+"e-2", 64)
 	if err != nil || !isPercentage || value < 0 || value > most {
 		return 0, fmt.Errorf("%.40q is not a percentage: write one such as 80%%, up to 10000%%", text)
@@ -113,7 +118,7 @@ func parseShare(text string) (float64, error) {
 	return value, nil
 }
 
-// factor multiplies an amount. It holds 1, which changes nothing, as 0.
+// factor multiplies an amount. A factor of 1 is stored as 0, so that the zero value changes nothing.
 type factor float64
 
 func (f *factor) Set(text string) error { return assign(f, text, parseFactor) }
@@ -161,7 +166,8 @@ func parseDuration(text string) (time.Duration, error) {
 	return value, err
 }
 
-// memoryWindow is the memory window of a rule, which holds the default as 0.
+// memoryWindow is how far back the peak of memory is looked for. The default of 8 days is stored as 0, so that a policy that spells it out
+// equals one that does not.
 type memoryWindow time.Duration
 
 func (w *memoryWindow) String() string {
@@ -192,7 +198,7 @@ func (c *clock) String() string {
 
 func parseClock(text string) (time.Duration, error) {
 	if text == "24:00" {
-		return 0, nil
+		return 0, nil // Hours whose end is not after their start end on the next day, so this is the same as 00:00.
 	}
 	value, err := time.Parse("15:04", text)
 	if err != nil {
@@ -253,6 +259,7 @@ type choice[T ~string] struct {
 	words []T
 }
 
+// target returns the variable behind the field, so that one policy's value can be copied to another.
 func (c choice[T]) target() any { return c.to }
 
 func (c choice[T]) String() string { return string(*c.to) }
@@ -268,6 +275,7 @@ func (c choice[T]) Set(text string) error {
 	return nil
 }
 
+// name is the name of a policy or of a template.
 type name string
 
 var nameSyntax = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)

@@ -1,9 +1,17 @@
 package reason
 
 // This file is the table of all reason codes, which reason.go names. Each entry has the meaning that the manual and the console show, and
-// the traits by which programs treat the code: see traits.go.
+// the traits by which programs treat the code:
+//
+//   - stopsAll forbids every change, onlyDelays says only when or by whom a change is made, and objects is against the change itself.
+//   - override marks a change for a minimum or a pin, which is a size set by hand. choice marks an amount that is wanted, and not needed.
+//   - outOfMemory, shortage and crashes say how the service suffers, and risk says that in a word or two for people.
+//   - endsUnnoticed means that no event reports the end, and misconfigured that a name or a label is wrong.
+//
+// A code that needs a person has a title in problem or in warning, under which `tidemark status` lists it.
 
-// Groups describes every code once. Among the codes that need a person, an earlier one is the cause of the later ones.
+// Groups describes every code once. The order matters for the codes that need a person: if a service has several, the earliest one is taken
+// for the cause of the others.
 var Groups = []Group{
 	{Title: "Why a size is recommended", Codes: []Code{
 		{Name: NeedsMoreCPU, resource: cpu, Meaning: "The rule asks for more CPU."},

@@ -1,4 +1,5 @@
-// Package reason describes the codes of a recommendation's reasons. Programs depend on them, so a code never changes.
+// Package reason describes the codes of a recommendation's reasons. A reason says why a size is recommended, why a change waits, or what
+// needs a person. It has a message for people and a code for programs. Programs depend on the codes, so a code never changes.
 //
 // reason.go names the codes, and codes.go says all that is known of each. docs/reference/reasons.md and the console's reasons.json are
 // generated from there.
@@ -99,7 +100,7 @@ const (
 	NoAgent        = "NO_AGENT"
 )
 
-// What the status also reports.
+// Problems and warnings that `tidemark status` also reports.
 const (
 	RowsMissing        = "ROWS_MISSING"
 	NameCollision      = "NAME_COLLISION"

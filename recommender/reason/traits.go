@@ -6,16 +6,17 @@ type Group struct {
 	Codes []Code
 }
 
-// Code is all that is known of the reasons with one code.
+// Code describes one reason code, such as KILLED_FOR_MEMORY. Each recommendation has reasons, whose codes say why a size is recommended,
+// why a change waits, or what needs a person.
 type Code struct {
 	Name    string
 	Meaning string
 
-	resource string // that it is about; empty if it may be about any
+	resource string // the resource that the code is about; empty if it may be about any
 	traits   traits
 	risk     string // how the service suffers, in a word or two
 
-	// A code that needs a person has one of these titles in the status.
+	// A code that needs a person has one of these titles, under which `tidemark status` lists it.
 	problem, warning string
 }
 
@@ -28,11 +29,11 @@ const (
 	stopsAll      traits = 1 << iota // it forbids every change, including the repair of an earlier resize
 	onlyDelays                       // it only says when or by whom a change may be made
 	objects                          // it holds a change back because the change itself may be wrong or is forbidden
-	override                         // the change is for an override, which is a pin or a minimum, or reverts one
-	choice                           // its floor is somebody's choice, and not what the service needs
+	override                         // the change is for a minimum or a pin (a size set by hand), or reverts one
+	choice                           // the amount that it asks for is somebody's choice, and not what the service needs
 	outOfMemory                      // the service has run out of memory, or is about to
 	shortage                         // the service suffers, and needs a person while the raise is held back
-	endsUnnoticed                    // no signal says when it is over
+	endsUnnoticed                    // no event reports that it is over
 	crashes                          // replicas do not stay up
 	misconfigured                    // a name or a label is wrong
 )
@@ -76,13 +77,14 @@ func IsOverride(code string) bool { return has(code, override) }
 // IsRevert reports whether a code says that the size from before a pin, a minimum or a rolled-back release comes back.
 func IsRevert(code string) bool { return code == PlanEnded || code == RolledBack }
 
-// IsChoice reports whether a floor with the code is somebody's choice, and says nothing about what the service needs.
+// IsChoice reports whether the amount that a reason with the code asks for is somebody's choice, and says nothing about what the service
+// needs.
 func IsChoice(code string) bool { return has(code, choice) }
 
 // IsOutOfMemory reports whether a code says that a service has run out of memory, or is about to.
 func IsOutOfMemory(code string) bool { return has(code, outOfMemory) }
 
-// IsShortage reports whether a code says that a service suffers for lack of its Resource.
+// IsShortage reports whether a code says that a service suffers for lack of a resource, which the function Resource names.
 func IsShortage(code string) bool { return has(code, shortage) }
 
 // EndsUnnoticed reports whether only another evaluation can tell that a reason with the code is over.

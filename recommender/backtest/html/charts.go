@@ -10,9 +10,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// This file prepares the JSON from which the page's script draws its charts. A backtest replays a recording of usage with several
+// recommenders. The fleet is all services of a recording together. Slack is the idle share of a request, and "short" is the minutes a day
+// in which demand was above the request.
+
 const (
-	fleetPoints   = 400 // in the chart of a fleet
-	servicePoints = 300 // in the chart of a service
+	fleetPoints   = 400 // the number of buckets for thinOut in the chart of a fleet
+	servicePoints = 300 // the same in the chart of a service
 
 	mebibyte = 1 << 20
 	gibibyte = 1 << 30
@@ -24,7 +28,7 @@ type recordingData struct {
 	Recommenders []string      `json:"recommenders"`
 	Points       []pointData   `json:"points"`
 	Fleet        fleetData     `json:"fleet"`
-	Worst        [][]trackData `json:"worst"`
+	Worst        [][]trackData `json:"worst"` // the services that had too little for longest
 }
 
 // pointData is one recommender in the charts of slack and shortage.
@@ -57,8 +61,8 @@ type trackData struct {
 type trackPart struct {
 	Times  []int64 `json:"t"`
 	Used   line    `json:"used"`
-	Given  line    `json:"given"`
-	Wanted line    `json:"wanted"`
+	Given  line    `json:"given"`           // the request that was in effect
+	Wanted line    `json:"wanted"`          // the request that was recommended, which takes effect with a delay
 	Limit  line    `json:"limit,omitempty"` // absent if there is none, or it is unknown
 }
 
@@ -82,6 +86,8 @@ func newData(recordings []Recording) any {
 	return map[string]any{"recordings": all}
 }
 
+// newFleet returns the mean usage and requests of each hour. The results count millicore-seconds and mebibyte-seconds. All lines share one
+// time axis, so they are kept in one slice and thinned out together.
 func newFleet(results []backtest.Result) fleetData {
 	known := map[int64]bool{}
 	for _, result := range results {
@@ -90,11 +96,11 @@ func newFleet(results []backtest.Result) fleetData {
 		}
 	}
 	hours := slices.Sorted(maps.Keys(known))
-	lines := make([]line, 2+2*len(results)) // use of CPU and memory, then what each recommender gave
+	lines := make([]line, 2+2*len(results)) // the usage of CPU and of memory, then the CPU and memory that each recommender gave
 	for n, hour := range hours {
 		for i, result := range results {
 			h := result.Fleet[hour]
-			if i == 0 {
+			if i == 0 { // The usage is the same for all recommenders.
 				lines[0] = append(lines[0], float64(h.CPUUsed)/1000/3600)
 				lines[1] = append(lines[1], float64(h.MemoryUsed)*mebibyte/gibibyte/3600)
 			}
@@ -122,7 +128,7 @@ func newFleet(results []backtest.Result) fleetData {
 
 // newTrack returns the charts of one resource, all replicas together, or nil if it was not recorded.
 func newTrack(track *backtest.Track, r size.Resource, unit float64) *trackPart {
-	lines := make([]line, 4)
+	lines := make([]line, 4) // used, given, wanted and limit
 	recorded := false
 	for _, point := range track.Points {
 		use, known := point.Sample.CPUMillis, point.Sample.CPUKnown
@@ -157,7 +163,7 @@ func newTrack(track *backtest.Track, r size.Resource, unit float64) *trackPart {
 	return part
 }
 
-// line holds the values of a line. What is no number is a gap.
+// line holds the values of one line in a chart. NaN marks a gap.
 type line []float64
 
 // MarshalJSON writes four digits of each value, which is more than a screen shows, and null for a gap.

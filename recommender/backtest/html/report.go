@@ -17,7 +17,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
-// Recording holds the results of one recording, one for each recommender.
+// Recording holds the results of replaying one recording of usage, one result for each recommender that is compared.
 type Recording struct {
 	Name    string
 	Results []backtest.Result
@@ -32,14 +32,14 @@ var functions = template.FuncMap{
 	"rate":   func(value float64) string { return fmt.Sprintf("%.2f", value) },
 }
 
-// Render returns the page. Names are shown as they are, whatever they hold.
+// Render returns the page, dated with the time made. The template escapes names, so they may contain any characters.
 func Render(made time.Time, recordings []Recording) ([]byte, error) {
 	content, err := template.New("page.gohtml").Funcs(functions).ParseFS(files, "page.gohtml")
 	if err != nil {
 		return nil, err
 	}
 	file := func(name string) string {
-		text, _ := files.ReadFile(name) // it is part of this program
+		text, _ := files.ReadFile(name) // The file is embedded, so reading it cannot fail.
 		return string(text)
 	}
 	var page bytes.Buffer
@@ -67,7 +67,8 @@ func number(value *float64) string {
 	return fmt.Sprintf("%.2f", *value)
 }
 
-// hours shows how soon sizes followed demand down.
+// hours formats the median time from a lasting fall of demand, called a descent, to the scale-down. If there were descents but the median
+// is nil, at least half of them led to no scale-down.
 func hours(median *float64, descents backtest.Descents) string {
 	switch {
 	case median != nil:

@@ -1,4 +1,5 @@
-// Package external follows the advice of an outside recommender. It asks nobody: the advice is part of the history.
+// Package external is a sizing rule that follows the advice of an outside recommender. It makes no calls itself: the caller has fetched the
+// advice, and passes it in the service's history.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package external
@@ -53,8 +54,9 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 	return need
 }
 
-// NextGroupChange implements recommender.GroupRule. The advice is the number of replicas of the first group. Once that group has them, any other group
-// is removed.
+// NextGroupChange implements recommender.GroupRule. A group is a further set of replicas beside the service, made from a template in the
+// policy. The advice is the number of replicas for the group of the first template. Once that group has them, or has reached its maximum,
+// any other group is removed.
 func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
 	if why := r.checkAge(h); why != "" {
 		return recommender.GroupNeed{Unknown: true, Why: why}
@@ -70,6 +72,7 @@ func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups)
 	if h.GroupReplicas(template.Name) == min(count, cmp.Or(template.MaxReplicas, count)) {
 		for _, name := range slices.Sorted(maps.Keys(h.Groups)) {
 			if name != template.Name && h.GroupReplicas(name) > 0 {
+				// Replicas is 0, which removes the group.
 				return recommender.GroupNeed{Group: name, Why: why + "; the group " + name + " is not needed"}
 			}
 		}
@@ -77,7 +80,7 @@ func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups)
 	return recommender.GroupNeed{Group: template.Name, Replicas: count, Why: why}
 }
 
-// checkAge says why there is no recent advice, or nothing.
+// checkAge says why there is no recent advice, or returns "" if there is some.
 func (r Rule) checkAge(h *recommender.History) string {
 	switch {
 	case h.Advice == nil:
@@ -89,7 +92,7 @@ func (r Rule) checkAge(h *recommender.History) string {
 	}
 }
 
-// silent says why there is no advice to follow.
+// silent returns a Need that asks for no amounts, so that the service keeps its size, with an explanation of why no advice is followed.
 func silent(why string) recommender.Need {
 	return recommender.Need{Steps: []recommender.Step{{Name: "advice", Text: why}}}
 }

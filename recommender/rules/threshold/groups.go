@@ -14,13 +14,16 @@ import (
 // A group is a set of further replicas beside a service, made from a template in the policy that may have another size. The service's own
 // replicas are the "base", and stay as they are. This file applies the thresholds to the base and its groups together, and decides which
 // group gets or loses a replica.
-
-// NextGroupChange implements recommender.GroupRule. It adds replicas to the first template that is below its maximum, or removes one from the
-// last group that has any.
 //
-// CPU is the usage of base and groups together, as a share of what they have now. The load does not depend on how many replicas
-// share it, so usage from before the last change counts, and the next step need not wait for new usage. Memory is that of the
-// fullest replica, which says nothing about the time after a change.
+// Replicas are added when usage has stayed above the upper threshold (Max) for the whole window, the last few slots of ten minutes. One is
+// removed when usage has stayed below the lower threshold (Min). The type use holds one resource's thresholds and its usage in the window.
+
+// NextGroupChange implements recommender.GroupRule. It adds replicas to the first template that is below its maximum, or removes one from
+// the last group that has any.
+//
+// CPU is the usage of base and groups together, as a share of what they request now. The total load does not depend on how many replicas
+// share it, so usage from before the last change counts, and the next change need not wait for new usage. Memory is that of the fullest
+// replica. A change may alter that, so memory counts only if nothing has changed within the window.
 func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups) recommender.GroupNeed {
 	if h.Current.CPUMillis == 0 || h.Current.MemoryBytes == 0 || h.Current.Replicas == 0 {
 		return recommender.GroupNeed{Unknown: true, Why: "its current requests or replicas are unknown"}
@@ -38,7 +41,8 @@ func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups)
 		return l.addReplicas(h, firstBelowMaximum(h, groups, r.MemoryTemplates), l.memory, why)
 	}
 	last := r.lastFilled(h, groups)
-	if last == "" || r.CPU.Min == 0 && r.Memory.Min == 0 || !l.isLowWithout(h.Groups[last].Current) {
+	neverScalesIn := r.CPU.Min == 0 && r.Memory.Min == 0
+	if last == "" || neverScalesIn || !l.isLowWithout(h.Groups[last].Current) {
 		return recommender.GroupNeed{Why: why}
 	}
 	if l.missing != "" {
@@ -47,7 +51,7 @@ func (r Rule) NextGroupChange(h *recommender.History, groups recommender.Groups)
 	return recommender.GroupNeed{Group: last, Replicas: h.GroupReplicas(last) - 1, Why: why + "; one replica fewer in the group " + last + " is enough"}
 }
 
-// templatesToFill returns the templates that a threshold fills, in order.
+// templatesToFill returns the templates to which replicas are added, in order: those that a threshold names, or all if it names none.
 func templatesToFill(groups recommender.Groups, names []string) []string {
 	if len(names) > 0 {
 		return names
@@ -81,7 +85,8 @@ func (l load) addReplicas(h *recommender.History, template recommender.Template,
 	return recommender.GroupNeed{Group: template.Name, Replicas: current + added, Why: why}
 }
 
-// lastFilled returns the group that loses the next replica, or "". Groups that no threshold fills go first.
+// lastFilled returns the group that loses the next replica, or "" if no group has any. Groups are emptied in the opposite order to that in
+// which they are filled. Groups to which no threshold adds replicas are emptied first.
 func (r Rule) lastFilled(h *recommender.History, groups recommender.Groups) string {
 	var order []string
 	if r.CPU.Max > 0 {
@@ -108,38 +113,42 @@ type load struct {
 	cpu, memory use
 	capacity    size.Size // of all replicas together
 	hasChanged  bool      // replicas came or went since the window began
-	missing     string    // names a member of which not every replica was seen
+	missing     string    // says that the base or a group lacks the usage of some replica, which forbids a scale-in
 }
 
+// loadOf adds up the usage of the base and its groups, slot by slot. For CPU it takes the sum, and for memory the fullest replica. The
+// usage counts as known if the base has reported it in every slot. The lowest share (least) starts at 1e9, so that the first slot replaces
+// it.
 func (r Rule) loadOf(h *recommender.History, begin, end time.Time) load {
-	count := int(end.Sub(begin) / recommender.SlotLength)
+	slotCount := int(end.Sub(begin) / recommender.SlotLength)
 	l := load{
 		cpu:    use{Thresholds: r.CPU, resource: size.CPU, least: 1e9, known: true},
 		memory: use{Thresholds: r.Memory, resource: size.Memory, least: 1e9, known: true},
 	}
-	cpu, memory := make([]int64, count), make([]float64, count)
+	cpu, memory := make([]int64, slotCount), make([]float64, slotCount)
 	var newestCPU float64
+	// add adds the base or one group, and returns in how many slots it has reported CPU and memory.
 	add := func(name string, member *recommender.History) (cpuSlots, memorySlots int) {
-		has, complete := member.Current, 0
-		l.capacity.CPUMillis += has.Replicas * has.CPUMillis
-		l.capacity.MemoryBytes += has.Replicas * has.MemoryBytes
+		current, complete := member.Current, 0
+		l.capacity.CPUMillis += current.Replicas * current.CPUMillis
+		l.capacity.MemoryBytes += current.Replicas * current.MemoryBytes
 		l.hasChanged = l.hasChanged || member.LastScaling().After(begin) || member.ResizedSince(begin)
 		cpuMillis, memoryShare := newestUsage(member, begin)
 		newestCPU, l.memory.newest = newestCPU+cpuMillis, max(l.memory.newest, memoryShare)
 		most := mostReplicas(member, begin)
 		for _, slot := range slotsIn(member, begin, end) {
 			i := int(time.Unix(slot.Start, 0).Sub(begin) / recommender.SlotLength)
-			cpu[i] += min(slot.CPUTotalMillis, most*slot.CPUMillis) // a rollout shows more replicas than there are
-			if has.Replicas > 0 && has.MemoryBytes > 0 {
-				memory[i] = max(memory[i], float64(slot.MemoryBytes)/float64(has.MemoryBytes))
+			cpu[i] += min(slot.CPUTotalMillis, most*slot.CPUMillis) // In a rollout, old and new pods both report, which inflates the total.
+			if current.Replicas > 0 && current.MemoryBytes > 0 {
+				memory[i] = max(memory[i], float64(slot.MemoryBytes)/float64(current.MemoryBytes))
 			}
 			cpuSlots += int(min(slot.CPUReplicas, 1))
 			memorySlots += int(min(slot.MemoryReplicas, 1))
-			if int64(min(slot.CPUReplicas, slot.MemoryReplicas)) >= has.Replicas {
+			if int64(min(slot.CPUReplicas, slot.MemoryReplicas)) >= current.Replicas {
 				complete++
 			}
 		}
-		if has.Replicas > 0 && complete < count && l.missing == "" {
+		if current.Replicas > 0 && complete < slotCount && l.missing == "" {
 			l.missing = fmt.Sprintf("not every replica of %s has reported its usage throughout the last %.0f minutes", name, end.Sub(begin).Minutes())
 		}
 		return cpuSlots, memorySlots
@@ -148,11 +157,12 @@ func (r Rule) loadOf(h *recommender.History, begin, end time.Time) load {
 	for _, name := range slices.Sorted(maps.Keys(h.Groups)) {
 		add("the group "+name, h.Groups[name])
 	}
-	for i := range count {
+	for i := range slotCount {
+		// The arguments 1 and 0 pass the checks for missing replicas, because known and missing are set separately here.
 		l.cpu.add(float64(cpu[i])/float64(l.capacity.CPUMillis), 1, 0)
 		l.memory.add(memory[i], 1, 0)
 	}
-	l.cpu.known, l.memory.known = cpuSlots == count, memorySlots == count
+	l.cpu.known, l.memory.known = cpuSlots == slotCount, memorySlots == slotCount
 	l.cpu.newest = newestCPU / float64(l.capacity.CPUMillis)
 	l.cpu.saturated = !l.hasChanged && isSaturated(h, slotsIn(h, begin, end))
 	return l
@@ -170,7 +180,7 @@ func mostReplicas(h *recommender.History, since time.Time) int64 {
 	return most
 }
 
-// isLowWithout reports whether usage is below the lower thresholds, and would not be above the upper ones without one such replica.
+// isLowWithout reports whether usage is below the lower thresholds, and would not be above the upper ones without one replica of that size.
 // Memory counts only if the rule has thresholds for it, as many databases fill a fixed share of theirs.
 func (l load) isLowWithout(replica size.Size) bool {
 	for _, u := range []use{l.cpu, l.memory} {

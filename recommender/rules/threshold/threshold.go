@@ -1,6 +1,9 @@
 // Package threshold adds replicas when use has been above a threshold for a while, and removes one when it has been below
-// another. It is the rule of the TiDB operator's TidbClusterAutoScaler. Under a policy with groups it changes those (groups.go).
-// Otherwise it changes the service's own replicas, and the intervals between changes are the policy's cool-downs.
+// another. It is the rule of the TiDB operator's TidbClusterAutoScaler. It changes the service's own replicas, and the
+// policy's cool-downs set the intervals between changes. A policy may instead have groups, which are further sets of replicas beside the
+// service. The rule then changes those (groups.go).
+//
+// Usage comes in slots of ten minutes. A slot has the CPU and memory of the busiest replica, and the total CPU of all replicas.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package threshold
@@ -24,11 +27,11 @@ type Rule struct {
 	Duration    time.Duration // how long use must have been beyond a threshold; at least ten minutes
 	Templates   []Template    // without any, replicas are not limited by their size
 
-	// CPUTemplates and MemoryTemplates name the policy's groups that each threshold fills, in order. By default it fills all.
+	// CPUTemplates and MemoryTemplates name the policy's groups to which high CPU or memory usage adds replicas, in order. Empty means all.
 	CPUTemplates, MemoryTemplates []string
 }
 
-// Thresholds are shares of what the service has. 0 means none.
+// Thresholds are shares of the service's request. 0 means no threshold.
 type Thresholds struct {
 	Max float64 // while use is above, as many replicas are added as bring it down to this
 	Min float64 // a replica is removed while use is below
@@ -121,7 +124,7 @@ type use struct {
 	Thresholds
 
 	resource    size.Resource
-	least, most float64
+	least, most float64 // the lowest and the highest share in any slot; least starts at 1e9, so that the first slot replaces it
 	newest      float64 // the latest usage, even of the slot that is not over; it can only prevent a scale-in
 	saturated   bool    // a limit has hidden how much more was needed
 	known       bool    // the usage is known in every slot
@@ -129,18 +132,19 @@ type use struct {
 }
 
 func (r Rule) uses(h *recommender.History, begin, end time.Time) (cpu, memory use) {
-	had := h.Current
+	current := h.Current
 	slots := slotsIn(h, begin, end)
 	known := len(slots) == int(end.Sub(begin)/recommender.SlotLength)
 	cpu = use{Thresholds: r.CPU, resource: size.CPU, least: 1e9, known: known, complete: known}
 	memory = use{Thresholds: r.Memory, resource: size.Memory, least: 1e9, known: known, complete: known}
 	for _, slot := range slots {
-		total := min(slot.CPUTotalMillis, had.Replicas*slot.CPUMillis) // a roll-out shows more replicas than the service has
-		cpu.add(float64(total)/float64(had.Replicas*had.CPUMillis), int64(slot.CPUReplicas), had.Replicas)
-		memory.add(float64(slot.MemoryBytes)/float64(had.MemoryBytes), int64(slot.MemoryReplicas), had.Replicas)
+		// In a rollout, old and new pods both report, which inflates the total.
+		total := min(slot.CPUTotalMillis, current.Replicas*slot.CPUMillis)
+		cpu.add(float64(total)/float64(current.Replicas*current.CPUMillis), int64(slot.CPUReplicas), current.Replicas)
+		memory.add(float64(slot.MemoryBytes)/float64(current.MemoryBytes), int64(slot.MemoryReplicas), current.Replicas)
 	}
 	newestCPU, newestMemory := newestUsage(h, begin)
-	cpu.newest, memory.newest = newestCPU/float64(had.Replicas*had.CPUMillis), newestMemory
+	cpu.newest, memory.newest = newestCPU/float64(current.Replicas*current.CPUMillis), newestMemory
 	cpu.saturated = isSaturated(h, slots)
 	return cpu, memory
 }
@@ -148,14 +152,14 @@ func (r Rule) uses(h *recommender.History, begin, end time.Time) (cpu, memory us
 // newestUsage returns the last known CPU usage of all replicas in millicores, and the share of its memory that the fullest one used.
 // Early in a slot only some replicas have reported, so the others are taken to use as much as those.
 func newestUsage(h *recommender.History, since time.Time) (cpuMillis, memoryShare float64) {
-	has := h.Current
+	current := h.Current
 	for _, slot := range h.Since(since) {
 		if slot.CPUReplicas > 0 {
-			each := float64(slot.CPUTotalMillis) / float64(max(1, min(int64(slot.CPUReplicas), has.Replicas)))
-			cpuMillis = float64(has.Replicas) * min(each, float64(slot.CPUMillis))
+			each := float64(slot.CPUTotalMillis) / float64(max(1, min(int64(slot.CPUReplicas), current.Replicas)))
+			cpuMillis = float64(current.Replicas) * min(each, float64(slot.CPUMillis))
 		}
-		if slot.MemoryReplicas > 0 && has.Replicas > 0 && has.MemoryBytes > 0 {
-			memoryShare = float64(slot.MemoryBytes) / float64(has.MemoryBytes)
+		if slot.MemoryReplicas > 0 && current.Replicas > 0 && current.MemoryBytes > 0 {
+			memoryShare = float64(slot.MemoryBytes) / float64(current.MemoryBytes)
 		}
 	}
 	return cpuMillis, memoryShare
@@ -169,12 +173,14 @@ func isSaturated(h *recommender.History, slots []recommender.Slot) bool {
 	})
 }
 
+// add records one slot, in which seen of the service's replicas have reported their usage.
 func (u *use) add(share float64, seen, replicas int64) {
 	u.least, u.most = min(u.least, share), max(u.most, share)
 	u.known = u.known && seen > 0
 	u.complete = u.complete && seen >= replicas
 }
 
+// above reports whether usage was above the upper threshold in every slot.
 func (u use) above() bool { return u.known && u.Max > 0 && u.least > u.Max }
 
 // missingReplicas returns how many more replicas bring the lowest usage of the window down to the upper threshold. The argument capacity is
@@ -195,8 +201,9 @@ func (u use) missingReplicas(h *recommender.History, capacity float64) int64 {
 	return int64(max(1, min(math.Ceil(growth*capacity-roundingError), float64(size.MaxReplicas))))
 }
 
-// growsInVain reports whether the replicas have grown eightfold since usage was last within the upper threshold. A busy loop or a
-// cache fills any number of replicas, and a policy need not have a maximum, so steps in proportion would multiply them without end.
+// growsInVain reports whether the number of replicas has grown eightfold since usage was last within the upper threshold. A busy loop or a
+// cache fills any number of replicas, and a policy need not have a maximum. Growing in proportion to the usage would then multiply the
+// replicas without end, so the caller adds only one at a time.
 func (u use) growsInVain(h *recommender.History) bool {
 	const maxGrowth = 8
 	var since time.Time
@@ -207,14 +214,14 @@ func (u use) growsInVain(h *recommender.History) bool {
 			break
 		}
 	}
-	had, has := replicasAt(h, since), h.Current.Replicas
-	if had == 0 && len(h.Changes) > 0 { // Usage may be older than the first known size.
-		had = h.Changes[0].Size.Replicas
+	before, now := replicasAt(h, since), h.Current.Replicas
+	if before == 0 && len(h.Changes) > 0 { // Usage may be older than the first known size.
+		before = h.Changes[0].Size.Replicas
 	}
 	for _, group := range h.Groups {
-		had, has = had+replicasAt(group, since), has+group.Current.Replicas
+		before, now = before+replicasAt(group, since), now+group.Current.Replicas
 	}
-	return had > 0 && has >= maxGrowth*had
+	return before > 0 && now >= maxGrowth*before
 }
 
 func replicasAt(h *recommender.History, at time.Time) int64 {
@@ -230,7 +237,8 @@ func (u use) allowsOneLess(replicas int64) bool {
 	return u.complete && u.isLow(float64(replicas), float64(replicas-1))
 }
 
-// isLow reports whether use is below the lower threshold, and would not be above the upper one if less capacity were left.
+// isLow reports whether usage is below the lower threshold, and would not be above the upper one if the capacity shrank to left. Without an
+// upper threshold, usage has to stay within 100 %.
 func (u use) isLow(capacity, left float64) bool {
 	most := max(u.most, u.newest)
 	return (u.Min == 0 || most < u.Min) && most*capacity <= cmp.Or(u.Max, 1)*left

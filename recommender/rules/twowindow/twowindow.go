@@ -29,18 +29,18 @@ const (
 	KilledMemoryHeadroom = 0.5 // after a replica was killed or refused requests
 )
 
-// spikyRatio is how far the peak is above the median of a service whose memory use varies much. It is not published.
+// spikyRatio says when memory usage counts as spiky: if its peak is more than this many times its median. The article gives no number.
 const spikyRatio = 1.5
 
-// Rule holds what people change. Default has the published constants.
+// Rule holds the parameters that a policy can change. Default returns the published values.
 type Rule struct {
 	SmallWindow, LargeWindow time.Duration
 	MinCPUUse, MaxCPUUse     float64 // CPU stays as it is while its highest use is between these shares of it
 	StableMemoryHeadroom     float64 // more than the peak, as a share of it, for a service whose use varies little
 	SpikyMemoryHeadroom      float64 // the same for one whose use varies much
 
-	// MemoryWindow is how long used memory is kept; 0 means 8 days. If it is shorter than the large window or longer than 8 days,
-	// memory is sized by its peak.
+	// MemoryWindow is how long the recommender keeps memory at or above a past peak, whatever this rule asks for. 0 means 8 days. If it is
+	// shorter than the large window or longer than 8 days, the rule also takes the peak of memory from it, and not from the large window.
 	MemoryWindow time.Duration
 }
 
@@ -64,6 +64,8 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 	return need
 }
 
+// needCPU estimates CPU from both windows, and follows one of them. Each call of need.Set replaces the amount, and adds a clause to the
+// explanation.
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	large, small := r.estimateCPU(h, r.LargeWindow), r.estimateCPU(h, r.SmallWindow)
 	if large.peak == 0 {
@@ -107,30 +109,32 @@ func (r Rule) estimateCPU(h *recommender.History, window time.Duration) estimate
 	return estimate{window, peak, max(1, int64(math.Ceil(float64(peak)/r.targetCPUUse())))}
 }
 
-// targetCPUUse lies in the middle of the band: use has to rise or to fall by the same factor before CPU changes again.
+// targetCPUUse is the utilization that a resize aims at. It is the geometric mean of MinCPUUse and MaxCPUUse, so usage has to rise or fall
+// by the same factor before CPU changes again.
 func (r Rule) targetCPUUse() float64 { return math.Sqrt(r.MinCPUUse * r.MaxCPUUse) }
 
-// trustsLarge is the table of the source: which window to follow, by what each of them asks for.
+// trustsLarge reports whether to follow the large window, and not the small one. It is the decision table of the article.
 func (r Rule) trustsLarge(h *recommender.History, large, small estimate) bool {
 	current := h.Current.CPUMillis
 	switch {
-	case small.cpu > current: // grow in one step to the longer-term peak
+	case small.cpu > current: // If both ask for more, grow in one step to the longer-term peak.
 		return large.cpu > current
-	case small.cpu == current: // an idle service shrinks; else recent use is enough reason to stay
+	case small.cpu == current: // Shrink only if the large window asks for less, and otherwise keep the size.
 		return large.cpu < current
-	case large.cpu < current: // shrink as soon as recent use allows it
+	case large.cpu < current: // Both ask for less, so shrink as far as the small window allows.
 		return false
-	default: // shrink, unless use is rising again
+	default: // Only the small window asks for less. Follow it, unless its estimate has risen in the last ten minutes.
 		before := *h
 		before.Now = h.Now.Add(-recommender.SlotLength)
 		return small.cpu > r.estimateCPU(&before, r.SmallWindow).cpu
 	}
 }
 
-// needMemory looks at one window only, as the recommender never takes away what was used in the memory window.
+// needMemory asks for the peak of memory with headroom. A small window would have no effect here, because the recommender never lowers
+// memory below the peak of the memory window.
 func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 	window := r.LargeWindow
-	if r.MemoryWindow > 0 && r.MemoryWindow < window || r.MemoryWindow > recommender.Window {
+	if (r.MemoryWindow > 0 && r.MemoryWindow < window) || r.MemoryWindow > recommender.Window {
 		window = r.MemoryWindow
 	}
 	since := h.Now.Add(-window)
@@ -144,13 +148,15 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 		why, headroom = "usage is spiky", r.SpikyMemoryHeadroom
 	}
 	used, amount := peak, recommender.WithHeadroom(peak, headroom)
+	// A signal is an OOM kill, or a request that the service rejected for lack of memory. After a recent one, ask for half as much again as
+	// was too little: the limit at the kill, or else the peak.
 	for _, signal := range h.Signals {
-		had := peak
+		tooLittle := peak
 		if signal.Kill {
-			had = h.MemoryAt(signal)
+			tooLittle = h.MemoryAt(signal)
 		}
-		if short := recommender.WithHeadroom(had, KilledMemoryHeadroom); h.Now.Sub(signal.Time) < r.LargeWindow && short > amount {
-			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, had, short
+		if raised := recommender.WithHeadroom(tooLittle, KilledMemoryHeadroom); h.Now.Sub(signal.Time) < r.LargeWindow && raised > amount {
+			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, tooLittle, raised
 		}
 	}
 	described := recommender.GiB(used)

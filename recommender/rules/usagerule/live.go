@@ -10,21 +10,21 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// These shape the CPU request of Live.
+// These shape the CPU request of Live. Usage comes in slots of ten minutes.
 const (
 	levelSlots  = 3       // the mean of so many of the newest slots is the present load
 	pullToMean  = 1.0 / 3 // a low load is raised by this share of its gap to the day's mean, as load tends to come back
-	noiseWeight = 1.5     // headroom for each share by which usage differs from one slot to the next
+	noiseWeight = 1.5     // usage that differs by 10 % from one slot to the next adds 15 % to the headroom
 	oddFactor   = 10      // a slot this many times above both the request and all other slots is left out of the day's mean
 
-	// The request stays while it is between these shares of its target.
+	// The request is not changed while it is between these shares of the computed amount.
 	stayFrom, stayTo = 0.93, 1.1
 )
 
-// LiveHeadroom is the CPUHeadroom of the profile live.
+// LiveHeadroom is the CPUHeadroom that a policy gets with `rule: live`.
 const LiveHeadroom = 0.09
 
-// Live lets the CPU request follow the load, which is cheap where pods are resized in place. It restarts nothing.
+// Live is a sizing rule under which the CPU request follows the load, which is cheap where pods are resized in place. It restarts nothing.
 type Live struct {
 	CPUWindow   time.Duration // how far back the CPU peak is looked for
 	CPUHeadroom float64       // above a steady load, as a share of it; noisy usage gets more
@@ -34,7 +34,8 @@ type Live struct {
 	Burstable bool
 }
 
-// Traits exempts CPU from the guardrails that are there because of restarts.
+// Traits tells the recommender that CPU follows the load. That exempts CPU from the waits that exist only because a resize may restart
+// pods.
 func (r Live) Traits() recommender.Traits {
 	traits := r.Memory.traits()
 	traits.FollowsLoad, traits.Burstable = true, r.Burstable
@@ -43,6 +44,7 @@ func (r Live) Traits() recommender.Traits {
 
 // Need implements recommender.Rule.
 func (r Live) Need(h *recommender.History) recommender.Need {
+	// Some services need a steady CPU request under any rule. They are sized like `rule: balanced`, from the usage of 8 days.
 	if h.NeedsCalmCPU() {
 		return Balanced(r.Memory).Need(h)
 	}
@@ -52,8 +54,12 @@ func (r Live) Need(h *recommender.History) recommender.Need {
 	return need
 }
 
-// needCPU counts every slot, even one in which a replica started, and the one that is not over yet. A needless raise for either is cheap,
-// and is soon taken back.
+// needCPU computes the CPU request. The expected load is halfway between the mean of the newest slots and the peak of CPUWindow. If that is
+// below the mean of the last day, it is raised towards that mean. The request is the expected load with headroom. Each call of need.Set
+// replaces the amount, and adds a clause to the explanation.
+//
+// Every slot counts, even one in which a replica started, and the one that is not over yet. A needless raise for either is cheap, and is
+// soon taken back.
 func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
 	window := h.DescribeWindow(r.CPUWindow)
 	recent := cpuSince(h, r.CPUWindow)
@@ -75,14 +81,14 @@ func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
 	}
 }
 
-// cpuSince returns the CPU usage of the slots that reach into a time before now, oldest first.
+// cpuSince returns the CPU usage of the slots that overlap the given length of time before now, oldest first.
 func cpuSince(h *recommender.History, length time.Duration) []int64 {
 	slots := h.Since(h.Now.Add(-length).Truncate(recommender.SlotLength))
 	use := make([]int64, 0, len(slots))
 	for i := range slots {
 		switch slot := &slots[i]; {
-		case slot.CPUReplicas == 0:
-		case h.Autoscaler.DependsOnSize(): // The request has to cover the peaks in the minutes until a replica is added.
+		case slot.CPUReplicas == 0: // No replica has reported CPU.
+		case h.Autoscaler.DependsOnSize(): // Under an HPA, the request has to cover the peaks in the minutes until a replica is added.
 			use = append(use, max(slot.CPUMillis, slot.CPUPeakMillis))
 		default:
 			use = append(use, slot.CPUMillis)

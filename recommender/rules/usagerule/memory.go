@@ -11,17 +11,19 @@ import (
 )
 
 const (
-	// steadyShare is the share of its peak from which a mean counts as steady, so that an explanation does not speak of spikes.
+	// steadyShare is for explanations only. If the mean usage is at least this share of the peak, they do not call the usage spiky.
 	steadyShare = 0.98
-	// spikyFrom is how far the mean lies below the peak, as a share of it, where the headroom for spiky usage applies in full.
+	// spikyFrom says when SpikyHeadroom applies in full: if the mean usage is 10 % or more below the peak. Up to there, the headroom rises
+	// linearly from Headroom to SpikyHeadroom.
 	spikyFrom = 0.1
 	// largePodHeadroom is the least headroom of a request that follows the usage, for a pod that takes a large part of its node. A small
 	// pod needs less: its many neighbours rarely have their peaks at once, so the node has memory free for its peak.
 	largePodHeadroom = 0.15
 )
 
-// Memory gives a service the memory of its highest peak, with some headroom. Where a limit covers that peak and the request is cheap
-// to change, the request covers only the recent peak: see recommender.History.LimitProtects.
+// Memory sizes the memory request of a service. Normally the request covers the highest peak within Window, with some headroom. But a
+// service may have a limit that covers that peak, and a request that is cheap to change (History.LimitProtects). The request then covers
+// only the recent peak within RequestWindow.
 type Memory struct {
 	Window        time.Duration // how far back the peak is looked for; 0 means 8 days
 	Headroom      float64       // is added to the peak, as a share of it
@@ -36,11 +38,13 @@ func (m Memory) traits() recommender.Traits {
 	return recommender.Traits{MemoryWindow: m.Window, RequestWindow: m.RequestWindow, LimitHeadroom: m.LimitHeadroom}
 }
 
+// need writes the memory that the service needs into need. Each call of need.Set replaces the amount, and adds a clause to the explanation.
 func (m Memory) need(h *recommender.History, need *recommender.Need) {
 	if !h.LimitProtects() {
 		m.coverWindow(h, need)
 		return
 	}
+	// Also tell the recommender what a request for the whole window would be.
 	var whole recommender.Need
 	m.coverWindow(h, &whole)
 	need.WindowMemoryBytes = whole.Size.MemoryBytes
@@ -100,7 +104,8 @@ func (m Memory) coverWindow(h *recommender.History, need *recommender.Need) {
 	addHeadroom(need, size.Memory, headroom)
 }
 
-// meanMemory returns the mean usage of the slots, or the peak if none is known. Values above the peak are wrong, and left out.
+// meanMemory returns the mean usage of the slots, or the peak if none is known. A slot is ten minutes of usage. The peak
+// ignores wrong measurements, so a value above it is one of those, and is left out.
 func meanMemory(slots []recommender.Slot, peak int64) float64 {
 	var sum, count float64
 	for i := range slots {

@@ -1,4 +1,5 @@
-// Package servertest runs the real server for tests of those who call it. ClickHouse is replaced by tables in memory.
+// Package servertest runs the real Tidemark server for the tests of its clients. ClickHouse is replaced by tables in memory. A service, as
+// the helpers here use the word, is one container of a workload with all its replicas.
 package servertest
 
 import (
@@ -22,17 +23,19 @@ import (
 type Server struct {
 	*Tables
 	Conn *grpc.ClientConn  // to the server
-	Dial []grpc.DialOption // with Target, for clients of one's own
-	// Target is the address of the server. After Start only Dial can reach it, after Listen anybody on this machine.
+	Dial []grpc.DialOption // the options with which a test can connect its own client to Target
+	// Target is the address of the server. After Start, it can be reached only with the options in Dial. After Listen, any program on this
+	// machine can reach it.
 	Target string
 
 	stop context.CancelFunc
 	done chan error
 }
 
-// Start runs a server on an empty fleet, without a network: it may be used in testing/synctest. It stops with the test.
-// Like that of Listen, it does not look for agents, as it would then evaluate services that the test has not asked for.
-// Neither has a brake, so every recommended scale-down is a target at once.
+// Start runs a server without services and without a network, so it may be used in testing/synctest. It stops with the test.
+//
+// Start and Listen turn two things off. The server does not track agents, the programs that resize pods, because it would then evaluate
+// services that the test has not asked for. And it has no brake, the hourly limit on scale-downs, so no scale-down waits for that.
 func Start(tb testing.TB) *Server {
 	tb.Helper()
 	return StartOn(tb, NewTables(), server.Config{WithoutAgents: true, Brake: server.BrakeOff})
@@ -87,6 +90,7 @@ func run(tb testing.TB, tables *Tables, config server.Config, listener net.Liste
 	return s
 }
 
+// connect sets s.Conn, and waits until the server reports that it is serving.
 func (s *Server) connect(tb testing.TB) {
 	tb.Helper()
 	conn, err := grpc.NewClient(s.Target, s.Dial...)
@@ -110,6 +114,7 @@ func (s *Server) connect(tb testing.TB) {
 func (s *Server) Stop(tb testing.TB) {
 	tb.Helper()
 	s.stop()
+	// The first call closes the channel, so that later ones, such as the test's cleanup, return at once.
 	if err, ok := <-s.done; ok {
 		close(s.done)
 		if err != nil {
@@ -118,7 +123,8 @@ func (s *Server) Stop(tb testing.TB) {
 	}
 }
 
-// AddService adds a service with two replicas that uses half of its size, and returns when the server knows it.
+// AddService adds a service with two replicas, each of which requests 4 cores and 8 GiB and uses half of that. It returns when the server
+// has evaluated the service.
 func (s *Server) AddService(tb testing.TB, name string, labels map[string]string) {
 	tb.Helper()
 	const cores, gibibytes = 4, 8

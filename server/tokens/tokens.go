@@ -1,4 +1,5 @@
-// Package tokens reads and writes the file that says who may call the server.
+// Package tokens reads and writes the file that says who may call the server. A token has a role, and may be limited to some tenants.
+// The server sizes services, which are containers of workloads and are named tenant/name. A tenant is usually a namespace.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package tokens
@@ -27,8 +28,8 @@ type Role string
 // The roles.
 const (
 	Viewer   Role = "viewer"   // may read, and evaluate a service
-	Source   Role = "source"   // may read, write samples and sizes, and ask for evaluations
-	Agent    Role = "agent"    // may read, and report what it did
+	Source   Role = "source"   // reports workloads: may read, write samples and sizes, and ask for evaluations
+	Agent    Role = "agent"    // resizes workloads: may read, and report what it did
 	Operator Role = "operator" // may call everything
 )
 
@@ -83,21 +84,23 @@ func readCallers(path string) (map[tokenHash]Caller, error) {
 	return parseCallers(path, string(content))
 }
 
-// parseCallers returns the callers on valid lines, and the first error.
+// parseCallers returns the callers on valid lines, and the first error. If a hash is on an invalid line, or on two lines that disagree, it
+// loses its earlier line too, because that may grant more than was meant.
 func parseCallers(path, text string) (callers map[tokenHash]Caller, first error) {
 	// Files that were concatenated have byte-order marks in the middle.
 	text = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\uFEFF", "").Replace(text)
 	callers = map[tokenHash]Caller{}
-	lines := map[tokenHash]int{}
+	lines := map[tokenHash]int{} // the number of the last line that had each token
 	number := 0
-	var previous tokenHash
+	var previous tokenHash // the token of the line before
 	for line := range strings.Lines(text) {
 		number++
 		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
 			continue
 		}
 		hash, who, err := parseLine(line)
-		if err != nil && strings.HasPrefix(strings.ToLower(line), "tenant") && strings.Contains(line, "=") && hash == (tokenHash{}) {
+		hasNoToken := err != nil && hash == (tokenHash{})
+		if hasNoToken && strings.HasPrefix(strings.ToLower(line), "tenant") && strings.Contains(line, "=") {
 			// A list of tenants on a line of its own also invalidates the previous token, which would otherwise be valid for all tenants.
 			hash, err = previous, errors.New("tenants belong on the line of their token")
 		}
@@ -146,6 +149,7 @@ func parseLine(line string) (hash tokenHash, who Caller, err error) {
 	if hash == sha256.Sum256(nil) {
 		return hash, who, errors.New("this is the hash of an empty token: create a token with `tidemark token`")
 	}
+	// This is checked only now, so that the hash is returned with the error, and parseCallers revokes the token.
 	if len(line) > maxLineBytes {
 		return hash, who, fmt.Errorf("the line is longer than the limit of %d KiB", maxLineBytes>>10)
 	}
@@ -155,6 +159,7 @@ func parseLine(line string) (hash tokenHash, who Caller, err error) {
 	return hash, who, err
 }
 
+// spacedSeparator matches a comma or an equals sign with the spaces around it, so that "tenants = a, b" reads as "tenants=a,b".
 var spacedSeparator = regexp.MustCompile(` ?([,=]) ?`)
 
 func parseScope(text string) (*scope.Scope, error) {
@@ -181,7 +186,9 @@ type Grant struct {
 	Role       Role
 	Tenants    []string // all if empty
 	Namespaces []string // of the tenants' workloads; by default the names of the tenants
-	Clusters   []string // of those workloads; by default any, or with the namespace "*" those that the tenants are named after
+	// Clusters are those that the workloads may be in. By default that is any cluster. But if Namespaces has "*", a named cluster is by
+	// default allowed only if a tenant is named after the cluster, the workload's namespace, or both.
+	Clusters []string
 }
 
 // Line returns the line for a token in the file that Load reads.
@@ -202,6 +209,6 @@ func (g Grant) Line(token string) (string, error) {
 	if len(g.Clusters) > 0 {
 		line += " clusters=" + strings.Join(g.Clusters, ",")
 	}
-	_, _, err := parseLine(line)
+	_, _, err := parseLine(line) // Make sure that Load will accept the line.
 	return line, err
 }

@@ -1,5 +1,8 @@
-// Package memtables implements the server's tables in memory, for tests. Package servertest exports them. They are in a package that does
-// not import the server, so that the tests of the state and the workers need not compile all of client-go with the race detector.
+// Package memtables implements the server's ClickHouse tables in memory, for tests. The tables hold the sizes, the usage and the
+// recommendations of services. A service is one container of a workload, with all its replicas.
+//
+// Package servertest exports the tables. They are defined here because servertest imports the server, and with it client-go. The tests of
+// the packages state and worker would have to compile all of that with the race detector.
 package memtables
 
 import (
@@ -22,32 +25,33 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// Tables hold in memory what a server reads and writes. The contract suite of servertest runs on them and on ClickHouse.
+// Tables hold in memory what a server reads and writes. Package servertest runs the same tests on them and on ClickHouse, so that both
+// behave alike.
 type Tables struct {
 	mu              sync.Mutex
 	services        map[string]*serviceRows
 	recommendations map[string]*recommendationRows
 	runs            []*tidemarkv1.Run
-	sizeArrival     time.Time // of the last size, which keeps polls over simulated days cheap
-	err             error
+	sizeArrival     time.Time // when the last size was stored; lets Services skip its scan in tests that simulate days
+	err             error     // set by Fail
 }
 
 type serviceRows struct {
-	sizes  []sizeRow // oldest first; never empty
-	usage  []recommender.Slot
-	kills  []recommender.Signal
-	surges []recommender.Incident
+	sizes  []sizeRow              // oldest first; never empty
+	usage  []recommender.Slot     // one slot for every ten minutes
+	kills  []recommender.Signal   // OOM kills
+	surges []recommender.Incident // shortages of CPU
 }
 
 type sizeRow struct {
 	storage.Service
-	arrival time.Time
+	arrival time.Time // when the row was stored; Service.Time is when the size changed
 }
 
 type recommendationRows struct {
 	latest    storage.Record
 	revisions []revisionRow // oldest first
-	targets   model.Targets
+	targets   model.Targets // the sizes that agents were asked to apply
 }
 
 type revisionRow struct {
@@ -79,7 +83,7 @@ func (t *Tables) call(ctx context.Context, run func()) error {
 	return nil
 }
 
-// SetSize says that a service has got a size. A size without replicas says that it is gone.
+// SetSize records the current requests and replicas of a service. A size without replicas means that the service is gone.
 func (t *Tables) SetSize(service string, s size.Size, labels map[string]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -92,10 +96,12 @@ func (t *Tables) saveSizeLocked(s storage.Service) {
 		s.Time = now
 	}
 	s.Labels, s.Workload = model.UsableLabels(maps.Clone(s.Labels)), proto.CloneOf(s.Workload)
+	// Convert the size to the types of ClickHouse's columns and back.
 	s.Size = model.AllocatedSize(uint32(s.Size.CPUMillis), uint64(s.Size.MemoryBytes), uint32(s.Size.Replicas))
 	rows := cmp.Or(t.services[s.Name], &serviceRows{})
 	i := sort.Search(len(rows.sizes), func(i int) bool { return rows.sizes[i].Time.After(s.Time) })
-	s.Asleep = s.Asleep && s.Size.Replicas == 0
+	s.Asleep = s.Asleep && s.Size.Replicas == 0 // Asleep means scaled to zero, but not deleted.
+	// A row that has only requests, replicas and labels inherits the other fields from the row before it.
 	if i > 0 && !s.HasDetails() {
 		before := rows.sizes[i-1]
 		s.Limits, s.Workload, s.Source, s.Conflict = before.Limits.Scaled(before.Size, s.Size), before.Workload, before.Source, before.Conflict
@@ -105,7 +111,8 @@ func (t *Tables) saveSizeLocked(s storage.Service) {
 	t.services[s.Name], t.sizeArrival = rows, now
 }
 
-// newest returns the current size. Its time is at least a second ago, so that a poll misses no size of the same instant.
+// newest returns the current size, dated by its arrival but at least a second ago. The server next polls for the sizes that have arrived
+// after that time. With the exact time, it would miss another size that is stored at the same instant.
 func (r *serviceRows) newest() storage.Service {
 	row := r.sizes[len(r.sizes)-1]
 	row.Time = slices.MinFunc([]time.Time{row.arrival, time.Now().Add(-time.Second)}, time.Time.Compare)
@@ -163,8 +170,9 @@ func (t *Tables) Histories(ctx context.Context, services []string, now time.Time
 		for _, service := range services {
 			if rows := t.services[service]; rows != nil && model.ValidName(service) {
 				found[service] = rows.history(now)
+				// Match the changes of size with the past targets, to mark which changes Tidemark has caused and why.
 				targets := cmp.Or(t.recommendations[service], &recommendationRows{}).targets
-				targets.CompleteAfter = time.Unix(1, 0)
+				targets.CompleteAfter = time.Unix(1, 0) // No target is missing. The zero time would mean the opposite.
 				for _, row := range rows.sizes[1:] {
 					targets.AddArrival(row.Time, row.arrival)
 				}
@@ -274,6 +282,7 @@ func (t *Tables) Health(ctx context.Context) (health storage.Health, err error) 
 func (t *Tables) Recommendations(ctx context.Context, yield func(storage.Record)) error {
 	return t.call(ctx, func() {
 		for _, rows := range t.recommendations {
+			// The server remembers a deletion for a day, so older ones are left out.
 			if !rows.latest.Deleted || time.Since(rows.revisions[len(rows.revisions)-1].written) <= 24*time.Hour {
 				yield(rows.latest)
 			}
@@ -302,17 +311,19 @@ func (rows *recommendationRows) add(change storage.Change) {
 			rows.targets.Add(resource, target)
 		}
 	}
+	// The revisions are used to compute savings, so they leave out CPU that is added only temporarily.
 	lasting := model.ForSavings(r)
 	row := revisionRow{written: time.Now(), Past: storage.Past{
 		Time: time.UnixMicro(r.GetRevision()), Current: model.SizeFromAPI(lasting.GetCurrent()), Recommended: model.SizeFromAPI(lasting.GetRecommended()),
 	}}
+	// The service needs more memory than its policy's maximum. That memory is never taken away, so it is no saving.
 	if model.HasReason(r, reason.MemoryNeeded) {
 		row.Recommended.MemoryBytes = row.Current.MemoryBytes
 	}
 	if change.Deleted {
 		row.Recommended.Replicas = 0
 	} else {
-		current, target := model.BrakedSizes(r)
+		current, target := model.BrakedSizes(r) // as the hourly limit on scale-downs counts them
 		row.scalesDown = current.Exceeds(target)
 	}
 	i := sort.Search(len(rows.revisions), func(i int) bool { return rows.revisions[i].Time.After(row.Time) })
@@ -340,7 +351,8 @@ func (t *Tables) PastRecommendations(ctx context.Context, services []string, sin
 				continue
 			}
 			for _, row := range rows.revisions {
-				if row.written.Before(since) { // only the last of these is returned
+				// Of the revisions from before since, only the newest is returned.
+				if row.written.Before(since) {
 					past[name] = nil
 				}
 				past[name] = append(past[name], row.Past)
@@ -349,7 +361,7 @@ func (t *Tables) PastRecommendations(ctx context.Context, services []string, sin
 	})
 }
 
-// Runs implements server.Tables.
+// Runs implements server.Tables. A run is one execution of a schedule, which evaluates services at set times.
 func (t *Tables) Runs(ctx context.Context, schedules []string, limit int) (runs []*tidemarkv1.Run, err error) {
 	err = t.call(ctx, func() {
 		for _, run := range t.runs {
@@ -378,11 +390,11 @@ func (t *Tables) SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error {
 	})
 }
 
-// compareRuns puts those under way first, then the newest.
+// compareRuns puts the runs that are under way first, and otherwise the newest first.
 func compareRuns(a, b *tidemarkv1.Run) int {
 	const running = tidemarkv1.RunState_RUN_STATE_RUNNING
 	if (a.GetState() == running) != (b.GetState() == running) {
-		return cmp.Compare(a.GetState(), b.GetState())
+		return cmp.Compare(a.GetState(), b.GetState()) // RUNNING has the lowest number of the real states.
 	}
 	return cmp.Or(b.GetSlotTime().AsTime().Compare(a.GetSlotTime().AsTime()), cmp.Compare(a.GetSchedule(), b.GetSchedule()))
 }

@@ -1,5 +1,6 @@
 // Package override keeps overrides in memory, in step with their table. An override is what a person has set for a time: a hold, which
-// stops all changes of some services, or a pin, which gives a service a chosen size.
+// stops all changes of some services, or a pin, which gives a service a chosen size. A service is one container of a workload, with all its
+// replicas. An override names one service, or a pattern such as "shop/*".
 package override
 
 import (
@@ -14,10 +15,10 @@ import (
 
 // Set is a snapshot of overrides. Neither the set nor its overrides ever change. A nil Set is empty.
 type Set struct {
-	all        []*model.Override            // by their start, and then by their creation
-	byService  map[string][]*model.Override // in that order
-	patterns   []*model.Override            // likewise
-	unreadable bool                         // the table may have others
+	all        []*model.Override            // sorted by their start, and then by their creation
+	byService  map[string][]*model.Override // those for one service, in the same order
+	patterns   []*model.Override            // those for a pattern, in the same order
+	unreadable bool                         // the ClickHouse table could not be read, so it may have more overrides
 }
 
 // NewSet returns a set. Of overrides with the same ID, the last one counts.
@@ -49,7 +50,7 @@ func (s *Set) All() []*model.Override {
 	return s.all
 }
 
-// With returns a set that also has some overrides, or has them in place of those with the same IDs.
+// With returns a new set that also has the given overrides. They replace overrides with the same IDs.
 func (s *Set) With(overrides []*model.Override) *Set {
 	next := NewSet(slices.Concat(s.All(), overrides))
 	next.unreadable = s.IsIncomplete()
@@ -74,10 +75,11 @@ func (s *Set) Hold(service, main string, now time.Time) (why recommender.Reason,
 	if longest == nil {
 		return why, end
 	}
-	// With this reason code, agents also stop repairing pods that lack an earlier size.
+	// Agents, which resize the pods, normally also repair pods that an earlier resize has missed. This reason code stops that too.
 	return recommender.Reason{Code: reason.Hold, Message: "all changes are put on hold" + longest.Describe()}, longest.End
 }
 
+// outlasts reports whether a ends after b. A zero End means never.
 func outlasts(a, b *model.Override) bool {
 	if b.End.IsZero() {
 		return false
@@ -105,8 +107,10 @@ func (s *Set) Of(service, main string) (found []*model.Override) {
 	return found
 }
 
-// Pins returns the pins of a service for recommender.History. The service of a DaemonSet's node pool also gets the pins of the whole
-// DaemonSet, unless a pin of its own is in force.
+// Pins returns the pins of a service, in the form that the recommender takes.
+//
+// A DaemonSet may have one service for each node pool, such as "shop/logs@batch". A pin of the whole DaemonSet, "shop/logs", then applies
+// to that service too, unless a pin of its own is in force.
 func (s *Set) Pins(service string, labels map[string]string, now time.Time) (pins []recommender.Pin) {
 	if s == nil {
 		return nil
@@ -121,6 +125,8 @@ func (s *Set) Pins(service string, labels map[string]string, now time.Time) (pin
 			continue
 		}
 		pin := o.Pin()
+		// A server whose clock was ahead may have dated the start or the early end of a pin in the future. Both count at once, but the
+		// recommender only compares times, so move them to now.
 		if o.HasBegun(now) && pin.Start.After(now) {
 			pin.Start = now
 		}
@@ -132,9 +138,10 @@ func (s *Set) Pins(service string, labels map[string]string, now time.Time) (pin
 	return pins
 }
 
-// Changes returns the overrides that have begun or ended between two snapshots: those that were in force in before at the time then, or are
-// in force in after now, but not both.
+// Changes returns the overrides that have begun or ended between two snapshots. The snapshot before was taken at the time then, and the
+// snapshot after is taken now. An override is returned if it is in force in only one of them.
 func Changes(before *Set, then time.Time, after *Set, now time.Time) (changed []*model.Override) {
+	// The set is usually unchanged, and only time has passed.
 	if before == after {
 		for _, o := range after.All() {
 			if o.IsInForce(then) != o.IsInForce(now) {
@@ -156,6 +163,7 @@ func Changes(before *Set, then time.Time, after *Set, now time.Time) (changed []
 			delete(wasInForce, o.ID)
 		}
 	}
+	// The overrides that are left in the map have ended.
 	for _, o := range wasInForce {
 		changed = append(changed, o)
 	}

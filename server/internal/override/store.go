@@ -15,8 +15,9 @@ import (
 )
 
 const (
-	// keptAfterEnd is how long an override stays in memory after its end, because a resize that arrives late may still be due to it. For
-	// older changes only their stored causes count, so memory does not grow with the age of the table.
+	// keptAfterEnd is how long an override stays in memory after its end. A resize may be reported late, and must still be recognized as
+	// the result of a pin. Older resizes have their cause stored with them, so their overrides can be dropped, and memory does not grow
+	// with the age of the table.
 	keptAfterEnd = 2 * time.Hour
 	// recheckTimeout is how long Save looks for its rows after an insert that got no answer.
 	recheckTimeout = 3 * time.Second
@@ -32,13 +33,14 @@ type Table interface {
 	Overrides(ctx context.Context, filter clickhouse.OverrideFilter, yield func(*model.Override)) error
 }
 
-// Store reads and writes the table of overrides, which are the holds and pins of people, and keeps its latest Set in memory. It is safe for
-// concurrent use.
+// Store reads and writes the ClickHouse table of overrides, and keeps a snapshot of it in memory. An override is set by a person: a hold
+// stops all changes of some workloads, and a pin sets a chosen size. A Store is safe for concurrent use.
 type Store struct {
 	table Table
 	set   atomic.Pointer[Set]
 
-	// lock is held from a query until its result is in set. A read that began before a write would otherwise drop that write's rows.
+	// lock is held from the start of a query until its result is in set. Otherwise a slow read could finish after a later write, and
+	// replace set with a snapshot that lacks the written rows. It also guards version and readTime.
 	lock     *semaphore.Weighted
 	version  string    // of the table at the last read; empty before the first
 	readTime time.Time // of the last read
@@ -47,7 +49,7 @@ type Store struct {
 // NewStore returns a store that has not read its table yet.
 func NewStore(table Table) *Store { return &Store{table: table, lock: semaphore.NewWeighted(1)} }
 
-// Set returns the overrides that have not ended, or only just. A nil Store has none.
+// Set returns the overrides that have not ended, and those that have ended recently. A nil Store has none.
 func (s *Store) Set() *Set {
 	if s == nil {
 		return nil
@@ -73,13 +75,15 @@ func (s *Store) Save(ctx context.Context, choose func(*Set) ([]*model.Override, 
 	if !errors.Is(err, clickhouse.ErrUnavailable) && !clickhouse.IsOverload(err) {
 		return err // ClickHouse has refused the rows.
 	}
+	// The insert has timed out or lost its connection, so it may have succeeded all the same.
 	if s.wereStored(ctx, overrides) {
 		return nil
 	}
 	return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 }
 
-// wereStored reads the table again, and reports whether it has all the overrides, each released or not as given.
+// wereStored reads the table again, and reports whether it has all the overrides. A person ends (releases) an override by storing it again
+// under the same ID, so the ID alone is no proof: the row must also agree on whether it is released.
 func (s *Store) wereStored(ctx context.Context, overrides []*model.Override) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recheckTimeout) // The insert may have used up all the time.
 	defer cancel()
@@ -92,7 +96,8 @@ func (s *Store) wereStored(ctx context.Context, overrides []*model.Override) boo
 	}
 	return !slices.ContainsFunc(overrides, func(o *model.Override) bool {
 		released, isStored := isReleased[o.ID]
-		return !isStored || released == o.Released.Time.IsZero()
+		shouldBeReleased := !o.Released.Time.IsZero()
+		return !isStored || released != shouldBeReleased
 	})
 }
 
@@ -108,15 +113,16 @@ func (s *Store) Refresh(ctx context.Context) error {
 		return err
 	}
 	if known := s.Set(); !known.IsIncomplete() {
-		marked := known.With(nil)
+		marked := known.With(nil) // a copy, because a shared Set must not change
 		marked.unreadable = true
 		s.set.Store(marked)
 	}
 	return err
 }
 
+// read replaces the snapshot with the rows of the table, unless it is up to date. s.lock must be held.
 func (s *Store) read(ctx context.Context) error {
-	const maxAge = 24 * time.Hour // after which a read drops what has ended long ago
+	const maxAge = 24 * time.Hour // Even an unchanged table is then read again, to drop the overrides that have ended.
 	version, err := s.table.OverridesVersion(ctx)
 	if err != nil {
 		return err

@@ -18,8 +18,12 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// This file describes the effects of a hold, a pin or a release for the person who asks for it: how the target of each service changes, and
-// which obstacles may keep the service from that target.
+// This file describes the effects of a request to the person who makes it. The request is a hold, which stops all changes of some services,
+// a pin, which gives them a chosen size, or a release, which ends a hold or pin. A service is one container of a workload, with all its
+// replicas.
+//
+// An effect says how the service's target changes, and which obstacles may keep the service from reaching it. The target is the size that
+// an agent, the program that resizes the pods, is asked to apply.
 
 // addEffect counts an effect, and adds it to the result's list of at most maxListed. Effects that change a size come first, so in a full
 // list they displace those that change nothing.
@@ -35,7 +39,7 @@ func addEffect(result *tidemarkv1.OverrideResult, effect *tidemarkv1.OverrideEff
 	result.Effects = effects[:min(len(effects), maxListed)]
 }
 
-// addHoldEffects names the changes that a hold withdraws, the largest first.
+// addHoldEffects lists the pending changes that a hold cancels, the largest first.
 func addHoldEffects(result *tidemarkv1.OverrideResult, services []*summary.Summary) {
 	services = slices.Clone(services)
 	slices.SortStableFunc(services, func(a, b *summary.Summary) int { return cmp.Compare(b.Change, a.Change) })
@@ -52,7 +56,8 @@ func addHoldEffects(result *tidemarkv1.OverrideResult, services []*summary.Summa
 	}
 }
 
-// describeChange says what a target changes, or returns "".
+// describeChange says how the target differs from the current size, or returns "". The replicas include those of the service's groups,
+// which are further sets of replicas with sizes of their own.
 func describeChange(r *tidemarkv1.Recommendation) string {
 	current, target := model.SizeWithGroups(r), model.TargetWithGroups(r)
 	return model.DescribeChange(current, target, model.LimitsFromAPI(r.GetCurrentLimits()), model.LimitsFromAPI(r.GetTargetLimits()))
@@ -68,9 +73,10 @@ func newEffect(r *tidemarkv1.Recommendation) *tidemarkv1.OverrideEffect {
 
 // pinEffect says what a pin would do if it began now, by previewing the service's recommendation with that pin.
 func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.OverrideEffect, error) {
-	main, _ := model.MainService(pin.Service, h.Workload)
+	main, _ := model.MainService(pin.Service, h.Workload) // the service of the pod's main container, whose holds also cover a sidecar
 	pin.Start, pin.Created.Time = h.Now, h.Now
 	set := s.store.Set()
+	// The pin that began last decides, so existing pins that a wrong clock has dated in the future are moved before this one.
 	overrides := slices.Concat(set.Of(pin.Service, main), redateFuturePins(set, &pin), []*model.Override{&pin})
 	r, err := s.worker.PreviewWith(pin.Service, h, override.NewSet(overrides))
 	if err != nil {
@@ -78,12 +84,12 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	}
 	effect := newEffect(r)
 	current, target := model.SizeWithGroups(r), model.TargetWithGroups(r)
-	var missed size.Size
+	var missed size.Size // the pinned amounts that the target does not meet
 	for _, resource := range size.Resources {
-		amount, gets := pin.Size.Get(resource), target.Get(resource)
+		amount, targetAmount := pin.Size.Get(resource), target.Get(resource)
 		isExact := amount > 0 && !pin.AtLeast
-		getsTooMuch := isExact && gets > amount
-		if gets < amount || getsTooMuch {
+		isTooMuch := isExact && targetAmount > amount
+		if targetAmount < amount || isTooMuch {
 			missed.Set(resource, amount)
 		}
 	}
@@ -102,7 +108,7 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 		effect.Obstacles = append(effect.Obstacles, "no agent serves it")
 	}
 	if current.CPUMillis == target.CPUMillis && current.MemoryBytes == target.MemoryBytes {
-		return effect, nil
+		return effect, nil // The remaining obstacles apply only to a resize of pods.
 	}
 	if r.GetDisruption() == tidemarkv1.Disruption_DISRUPTION_NONE {
 		effect.Obstacles = append(effect.Obstacles, "its policy allows no restart, so only replicas that can be resized in place get the size")
@@ -116,25 +122,27 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	return effect, nil
 }
 
-// findOverruled names the settings of the service's team that a pin overrules, which are those that would forbid its target.
+// findOverruled describes the settings that would forbid the target of r, were it not for the pin. The team that owns a workload can
+// tighten the central policy with settings of its own, such as a maximum. A pin is bound only by the central policy.
 func findOverruled(p *recommender.Policy, pinned size.Size, r *tidemarkv1.Recommendation) (settings []string) {
 	if p.Central == nil {
-		return nil
+		return nil // The team has set nothing.
 	}
 	current, target := model.SizeWithGroups(r), model.TargetWithGroups(r)
 	for _, resource := range size.Resources {
-		has, gets := current.Get(resource), target.Get(resource)
-		if pinned.Get(resource) == 0 || gets == has {
+		from, to := current.Get(resource), target.Get(resource)
+		if pinned.Get(resource) == 0 || to == from {
 			continue
 		}
-		if least := p.Min.Get(resource); gets < least {
+		if least := p.Min.Get(resource); to < least {
 			settings = append(settings, "a minimum of "+recommender.Amount(resource, least))
 		}
-		if most := p.Max.Get(resource); most > 0 && gets > most && !p.SoftMax[resource] {
+		// A soft maximum is only a default, and not a setting of the team.
+		if most := p.Max.Get(resource); most > 0 && to > most && !p.SoftMax[resource] {
 			settings = append(settings, "a maximum of "+recommender.Amount(resource, most))
 		}
 		mode := p.Modes.Of(resource)
-		isAllowed := mode == recommender.ModeEnforce || (mode == recommender.ModeUpOnly && gets > has)
+		isAllowed := mode == recommender.ModeEnforce || (mode == recommender.ModeUpOnly && to > from)
 		if !isAllowed {
 			settings = append(settings, fmt.Sprintf("the mode %s for %s", mode, resource))
 		}
@@ -145,13 +153,13 @@ func findOverruled(p *recommender.Policy, pinned size.Size, r *tidemarkv1.Recomm
 	return settings
 }
 
-// mayOverrulePin reports whether a reason can keep a service from a pin.
+// mayOverrulePin reports whether a reason in a recommendation can explain why its target differs from a pin.
 func mayOverrulePin(why *tidemarkv1.Reason) bool {
 	switch code := why.GetCode(); code {
 	case reason.PolicyMaximum, reason.MinHours, reason.IsGroup:
 		return true
 	case reason.TeamSettingInvalid:
-		return false
+		return false // It holds back other changes, but a team's settings never limit a pin.
 	default:
 		return reason.IsWait(code) || reason.IsOutOfMemory(code)
 	}
@@ -177,7 +185,7 @@ func whyNotPinned(r *tidemarkv1.Recommendation) string {
 	}
 }
 
-// releaseEffect says how the target of a service changes after a release. left has the overrides as they are after that release.
+// releaseEffect says how the target of a service changes after a release. left is the set of overrides as it will be afterwards.
 func (s *Service) releaseEffect(service string, h *model.History, left *override.Set) (*tidemarkv1.OverrideEffect, error) {
 	r, err := s.worker.PreviewWith(service, h, left)
 	if err != nil {
@@ -193,12 +201,15 @@ func (s *Service) releaseEffect(service string, h *model.History, left *override
 }
 
 // agentWarnings returns a warning if no agent is running that could apply a pin, and otherwise the first problems that agents report.
+//
+// The server's components are the agents, and the sources that report usage. The caller's token may be limited to some tenants, usually
+// namespaces. An agent that serves all tenants then counts as running, but its problems are not shown to that caller.
 func (s *Service) agentWarnings(tenants *scope.Scope) (warnings []string) {
 	const maxWarnings = 5
 	isRunning := false
 	for _, c := range s.components.List() {
 		name, isVisible := tenants.Reveal(c.GetName())
-		_, owner := scope.Split(c.GetName())
+		_, owner := scope.Split(c.GetName()) // the tenants of the component's token; "" for all
 		switch {
 		case model.IsSource(c), !model.IsAlive(c), c.GetStopped():
 			continue

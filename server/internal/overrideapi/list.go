@@ -18,23 +18,30 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// This file lists overrides, which people set for a time: a hold stops all changes of some services, and a pin gives a service a chosen
+// size. A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. A sidecar is named
+// after its main container, as in "shop/web:proxy". A caller's token may be limited to some tenants; a nil scope.Scope stands for all.
+
 const maxPageSize = 1000
 
-// ListOverrides lists the overrides, which are holds and pins, that the caller may see. The token of a page is the last ID on the page
-// before.
+// ListOverrides lists the overrides that the caller may see, the newest first. The token of a page is the last ID on the page before.
 func (s *Service) ListOverrides(ctx context.Context, request *tidemarkv1.ListOverridesRequest) (*tidemarkv1.ListOverridesResponse, error) {
 	tenants, now := scope.FromContext(ctx), time.Now()
 	pattern := request.GetServices()
 	if pattern != "" {
 		var err error
+		// The name of a tenant, such as "shop", stands for "shop/*".
 		if pattern, err = s.expandTenant(tenants, pattern); err != nil {
 			return nil, err
 		}
+		// Only the error matters here: it rejects an invalid pattern, and one for another tenant.
 		if _, err := s.isName(tenants, pattern); err != nil {
 			return nil, err
 		}
 	}
 	listed := listing{size: min(int(cmp.Or(request.GetPageSize(), maxPageSize)), maxPageSize)}
+	// One API call for a pattern makes a pin for each matching service. With one_per_call, only the first pin of each call is listed, and
+	// callSizes counts them all. Without it, callSizes stays empty, so every override is listed.
 	selected, callSizes := s.newSelection(tenants, pattern), map[call]int32{}
 	if request.GetEnded() {
 		if err := s.listFromTable(ctx, &listed, selected, request.GetPageToken()); err != nil {
@@ -72,10 +79,12 @@ func (s *Service) ListOverrides(ctx context.Context, request *tidemarkv1.ListOve
 	return response, nil
 }
 
-// listFromTable lists the overrides of the last 90 days. There may be a million, so they are not kept in memory.
+// listFromTable lists the overrides of the last 90 days (SignalLifetime), including those that have ended. There may be a million, so they
+// are read from ClickHouse and not kept in memory.
 func (s *Service) listFromTable(ctx context.Context, listed *listing, selected *selection, pageToken string) error {
 	filter := clickhouse.OverrideFilter{NotEndedAt: time.Now().Add(-recommender.SignalLifetime)}
 	if pageToken != "" {
+		// Look a day further back, because the last override of the previous page may have left the 90 days since.
 		last := clickhouse.OverrideFilter{NotEndedAt: filter.NotEndedAt.Add(-24 * time.Hour), ID: pageToken}
 		if err := s.tables.Overrides(ctx, last, func(o *model.Override) { listed.after = o }); err != nil {
 			return err
@@ -83,7 +92,7 @@ func (s *Service) listFromTable(ctx context.Context, listed *listing, selected *
 	}
 	if name := selected.pattern; name != "" && !selected.isGlob {
 		filter.Services = []string{name}
-		if main, _, ok := strings.CutLast(name, ":"); ok { // The hold of its main container applies too.
+		if main, _, ok := strings.CutLast(name, ":"); ok { // The hold of a sidecar's main container applies too.
 			filter.Services = append(filter.Services, main)
 		}
 	}
@@ -111,6 +120,7 @@ func (l *listing) add(o *model.Override) {
 	}
 	l.remaining++
 	l.page = append(l.page, o)
+	// Bound the memory, without sorting for each override.
 	if len(l.page) >= l.size+maxPageSize {
 		l.trim()
 	}
@@ -131,7 +141,7 @@ type selection struct {
 	tenants   *scope.Scope
 	pattern   string
 	isGlob    bool
-	summaries func() []*summary.Summary // Most calls do not need them.
+	summaries func() []*summary.Summary // returns the selected services; lazy, because most calls do not need them
 }
 
 func (s *Service) newSelection(tenants *scope.Scope, pattern string) *selection {
@@ -153,12 +163,13 @@ func (s *selection) has(service string) bool {
 	}
 }
 
-// includes reports whether an override applies to one of the services.
+// includes reports whether an override applies to one of the selected services.
 func (s *selection) includes(o *model.Override) bool {
+	// The override is a hold for a pattern.
 	if o.Service == "" {
 		isAskedFor := s.pattern == "" || s.pattern == o.Pattern
 		if isAskedFor && mayRelease(s.tenants, o) {
-			return true // It is listed also while it matches no service.
+			return true // A caller who may end the hold sees it even while it matches no service.
 		}
 		return s.isCoveredBy(o)
 	}

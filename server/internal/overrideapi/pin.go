@@ -20,23 +20,27 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// A pin gives a service a size that a person has chosen, in place of the recommended one. This file implements the call Pin, and pinEach,
-// which Undo uses too. A pin below what a service is known to need is refused unless the request forces it.
+// A pin gives a service a size that a person has chosen, in place of the recommended one. A service is one container of a workload, with
+// all its replicas. A pin below what the service is known to need is refused unless the request forces it.
+//
+// This file implements the API call Pin, and pinEach. The call Undo uses pinEach too: an undo is a pin of the size from before Tidemark's
+// last change. Pins are stored as overrides, like holds, which stop all changes. The target of a service is the size that is to be applied.
 
-// maxPinned is how many services one call may pin. Each is read, and gets a row.
+// maxPinned is how many services one call may pin. The history of each has to be read from ClickHouse, and each pin is a row there.
 const maxPinned = 10_000
 
 // choice is the pin that a call has chosen for one service, with explanations for the caller.
 type choice struct {
 	pin     recommender.Pin // without a size, the service is left out
-	remark  string
-	refused []string // a sentence for each resource that is left out because the service needs what it has
-	left    []string // a sentence for each that is left out for another reason
+	remark  string          // is appended to the description of the pin's effect
+	refused []string        // a sentence for each resource that is not pinned because the service needs its current amount
+	left    []string        // a sentence for each resource that is not pinned for another reason
 }
 
 type chooseFunc func(service string, p *recommender.Policy, h *recommender.History) (choice, error)
 
-// Pin gives services a size.
+// Pin pins the services that the request selects. For each resource, the request may give an amount, or ask for the present amount. If it
+// names no resource at all, the present size is pinned.
 func (s *Service) Pin(ctx context.Context, request *tidemarkv1.PinRequest) (*tidemarkv1.PinResponse, error) {
 	asked := model.SizeFromAPI(request.GetSize())
 	if err := checkSize(request.GetSize(), request.GetPresent()); err != nil {
@@ -46,7 +50,8 @@ func (s *Service) Pin(ctx context.Context, request *tidemarkv1.PinRequest) (*tid
 	if err != nil {
 		return nil, err
 	}
-	// An amount is meant for the main container. Leave sidecars out, unless the pattern names containers.
+	// A request such as 4 cores for "shop/*" is meant for main containers. Leave out the sidecars, which are named like "shop/web:proxy",
+	// unless the pattern has a colon and so asks for them.
 	if asked != (size.Size{}) && !strings.Contains(base.Pattern, ":") {
 		services = slices.DeleteFunc(services, func(one *summary.Summary) bool {
 			_, isSidecar := one.Main()
@@ -65,6 +70,8 @@ func (s *Service) Pin(ctx context.Context, request *tidemarkv1.PinRequest) (*tid
 					pin.Size.Set(r, presentAmount(h, r))
 				}
 			}
+			// The present CPU request may include CPU that was added only temporarily, as for a surge of load. lasting is the request
+			// without it, or 0 if there is none. Tell the caller if the pin keeps that extra CPU.
 			lasting := recommender.Decide(p, h).Lasting.Current.RequestMillis
 			keepsTemporaryCPU := lasting > 0 && lasting < pin.Size.CPUMillis
 			if keepsTemporaryCPU && asked.CPUMillis == 0 {
@@ -83,7 +90,7 @@ func checkSize(asked *tidemarkv1.Size, present []string) error {
 		switch amount := s.Get(r); {
 		case amount < 0 || amount > most.Get(r):
 			return api.FieldError(field, fmt.Sprintf("%d is out of range: write a number from 1 to %d", amount, most.Get(r)))
-		case amount == 0:
+		case amount == 0: // The request gives no amount for this resource.
 		case r == size.Memory && amount < model.MinMemoryBytes:
 			return api.FieldError(field, fmt.Sprintf("%d is less than 1Mi: write bytes, such as 17179869184 for 16Gi", amount))
 		case slices.Contains(present, model.ResourceKey(r)):
@@ -93,7 +100,8 @@ func checkSize(asked *tidemarkv1.Size, present []string) error {
 	return nil
 }
 
-// isPinnedByDefault reports whether a pin that names no resource is for this one.
+// isPinnedByDefault reports whether a request that names no resource pins r. Those are the resources that Tidemark would change. A policy
+// with groups scales a service only by adding sets of replicas, so only the replicas are pinned there.
 func isPinnedByDefault(p *recommender.Policy, h *recommender.History, r size.Resource) bool {
 	hasGroups := len(p.Groups.Templates) > 0
 	if r != size.Replicas {
@@ -102,7 +110,8 @@ func isPinnedByDefault(p *recommender.Policy, h *recommender.History, r size.Res
 	return hasGroups || recommender.Decide(p, h).SizesReplicas
 }
 
-// presentAmount returns how much of a resource a service has now. The replicas include those of its groups, as the policy's bounds do.
+// presentAmount returns how much of a resource a service has now. The replicas include those of its groups, the sets of replicas that a
+// policy can add, because the policy's minimum and maximum count those too.
 func presentAmount(h *recommender.History, r size.Resource) int64 {
 	amount := h.Current.Get(r)
 	for name := range h.Groups {
@@ -128,6 +137,9 @@ type pinOptions struct {
 
 // pinEach makes a pin for each service to which choose gives a size. The pins take their other fields, such as author and end, from base.
 // base.Forced says whether a pin may be below what its service is known to need.
+//
+// It first reads each service, chooses its pin and previews the effect, without storing anything. It then fails if a pin was refused or
+// none was chosen. Otherwise it stores all pins together.
 func (s *Service) pinEach(
 	ctx context.Context, base model.Override, services []*summary.Summary, options pinOptions, choose chooseFunc,
 ) (*tidemarkv1.OverrideResult, error) {
@@ -137,7 +149,8 @@ func (s *Service) pinEach(
 	result := &tidemarkv1.OverrideResult{Warnings: s.agentWarnings(scope.FromContext(ctx))}
 	var pins []*model.Override
 	var refusals, left []string
-	isBounded, overruled := false, map[string]bool{}
+	isBounded := false                 // whether the policy's minimum or maximum keeps any service from its pin
+	changesTarget := map[string]bool{} // by service; such a pin is stored even if it repeats an earlier one
 	add := func(service string, p *recommender.Policy, h *model.History) error {
 		chosen, err := choose(service, p, &h.History)
 		refusals, left = append(refusals, chosen.refused...), append(left, chosen.left...)
@@ -145,18 +158,19 @@ func (s *Service) pinEach(
 		if err != nil || pin.Size == (size.Size{}) {
 			return err
 		}
+		// Needs say what the service would lack with the pin, and refuse it. Doubts are only warnings.
 		needs, doubts := pin.Objections(p, &h.History)
-		// Only a pin is refused as a whole. An undo has already left out the resources that the service needs.
+		// Only the call Pin is refused here. Undo has already removed from its pin the resources that the service needs.
 		if len(needs) > 0 && !base.Forced && base.Kind == model.KindPin {
 			refusals = append(refusals, fmt.Sprintf("%s is not pinned to %s: %s", service, model.DescribeAmounts(pin.Size), strings.Join(needs, "; ")))
 			return nil
 		}
 		o := base
 		o.ID, o.Service, o.Size, o.Limits, o.AtLeast = newID(), service, pin.Size, pin.Limits, pin.AtLeast
-		// For a pin that begins later, it is unknown what the service will need then, so a forced pin stays forced.
+		// Record a pin as forced only if the force matters: it is below a known need, or it begins later, when the needs are unknown.
 		beginsLater := o.Start.After(o.Created.Time)
-		mayMeetNeeds := len(needs) > 0 || beginsLater
-		o.Forced = base.Forced && mayMeetNeeds
+		mayBeBelowNeed := len(needs) > 0 || beginsLater
+		o.Forced = base.Forced && mayBeBelowNeed
 		o.Limits.Known = o.Limits != size.Limits{}
 		pins = append(pins, &o)
 		effect, err := s.pinEffect(o, h)
@@ -167,16 +181,17 @@ func (s *Service) pinEach(
 			effect.Summary += "; " + chosen.remark
 		}
 		effect.Obstacles = slices.Concat(effect.GetObstacles(), needs, doubts)
+		// Central is the policy without the settings of the workload's team, which do not limit a pin. It is nil if there are none.
 		isBounded = isBounded || isCutByBounds(cmp.Or(p.Central, p), pin, model.SizeFromAPI(effect.GetTarget()))
-		overruled[service] = !beginsLater && s.movesTarget(&o, effect)
+		changesTarget[service] = !beginsLater && s.movesTarget(&o, effect)
 		addEffect(result, effect)
 		return nil
 	}
 	if err := s.withClickHouse(ctx, func() error { return s.worker.Inspect(ctx, names(services), add) }); err != nil {
 		return nil, err
 	}
-	// An undo of many services goes on without the refused ones. Nearly every hour has a raise that was needed, and that must not keep the
-	// other changes from being undone.
+	// An undo of many services skips the refused ones and goes on. In a large fleet, nearly every hour has a scale-up that was needed, and
+	// that must not keep the other changes from being undone.
 	goesOnWithout := base.Kind == model.KindUndo && len(pins) > 0
 	switch {
 	case len(refusals) > 0 && !goesOnWithout:
@@ -198,7 +213,7 @@ func (s *Service) pinEach(
 			if len(redated) > 0 {
 				set, overrides.stored = set.With(redated), append(overrides.stored, redated...)
 			}
-			if err := overrides.add(set, pin, overruled); err != nil {
+			if err := overrides.add(set, pin, changesTarget); err != nil {
 				return err
 			}
 		}
@@ -206,11 +221,11 @@ func (s *Service) pinEach(
 	})
 }
 
-// movesTarget reports whether a pin gives one of its resources another target than the published one.
+// movesTarget reports whether a pin changes the published target of one of the resources that it pins.
 func (s *Service) movesTarget(pin *model.Override, effect *tidemarkv1.OverrideEffect) bool {
 	latest, _ := s.worker.State.Get(pin.Service)
-	has, gets := model.SizeFromAPI(latest.GetTarget()), model.SizeFromAPI(effect.GetTarget())
-	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool { return pin.Size.Get(r) > 0 && has.Get(r) != gets.Get(r) })
+	before, after := model.SizeFromAPI(latest.GetTarget()), model.SizeFromAPI(effect.GetTarget())
+	return slices.ContainsFunc(size.Resources[:], func(r size.Resource) bool { return pin.Size.Get(r) > 0 && before.Get(r) != after.Get(r) })
 }
 
 // isCutByBounds reports whether the policy's minimum or maximum keeps a target from a pin.
@@ -227,9 +242,9 @@ func isCutByBounds(p *recommender.Policy, pin recommender.Pin, target size.Size)
 	})
 }
 
-// redateFuturePins handles pins that a server whose clock was ahead has dated in the future. They are in force already. But the pin that
-// began last decides, so they would win over a new pin for the same resource. The function returns copies of them that are dated just
-// before the new pin, in their old order.
+// redateFuturePins handles pins that a server whose clock was ahead has dated in the future. They are in force already. Of several pins for
+// a resource, the one with the latest start decides, so they would win over the new pin. The function returns copies of them that start
+// just before the new pin, in their old order.
 func redateFuturePins(set *override.Set, pin *model.Override) (redated []*model.Override) {
 	now := pin.Created.Time
 	for _, other := range slices.Backward(set.Of(pin.Service, pin.Service)) {

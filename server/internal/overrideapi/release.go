@@ -20,7 +20,14 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// maxExamined is the number of services for which a release describes its effect. Each has to be read for that, which delays the release.
+// This file implements Release, which ends overrides early. An override is a hold, which stops all changes of some services, or a pin,
+// which gives a service a chosen size. A service is one container of a workload. It is named tenant/name, where the tenant is usually a
+// namespace. A caller's token may be limited to some tenants; a nil scope.Scope stands for all.
+//
+// An override is either for one service, or it is a hold for a pattern such as "shop/*", and its field Service is empty.
+
+// maxExamined is the number of services for which the response describes the effect of a release. The history of each has to be read from
+// ClickHouse for that, which delays the release.
 const maxExamined = 1000
 
 // Release ends holds and pins. Unless the request has an ID or asks for all, it ends only the holds if there are any, and otherwise the
@@ -28,9 +35,11 @@ const maxExamined = 1000
 func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseRequest) (*tidemarkv1.ReleaseResponse, error) {
 	tenants := scope.FromContext(ctx)
 	var err error
+	// The name of a tenant, such as "shop", stands for "shop/*".
 	if request.Services, err = s.expandTenant(tenants, request.GetServices()); err != nil {
 		return nil, err
 	}
+	// Only the error matters here: it rejects an invalid pattern, and one for another tenant.
 	if _, err := s.isName(tenants, request.GetServices()); err != nil {
 		return nil, err
 	}
@@ -45,7 +54,8 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 		result.Warnings = []string{"Only the hold ends. To end the pins as well, release with --all or --id."}
 	}
 	slices.SortStableFunc(services, func(a, b *summary.Summary) int { return cmp.Compare(b.RecommendedChange, a.RecommendedChange) })
-	// A service whose rows cannot be read must not keep a hold from ending.
+	// Preview the effects, for the largest changes first. Errors are ignored, because a service whose rows cannot be read must not keep a
+	// hold from ending.
 	_ = s.withClickHouse(ctx, func() error {
 		ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 		defer cancel()
@@ -58,6 +68,7 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 		})
 	})
 	err = s.commit(ctx, request.GetDryRun(), result, func(set *override.Set, chosen *callOverrides) error {
+		// Choose again under the store's lock, as another call may have changed the overrides meanwhile.
 		released, _, err := s.chooseReleased(tenants, request, signature, set)
 		chosen.stored, chosen.listed = released, released
 		return err
@@ -71,7 +82,7 @@ func (s *Service) chooseReleased(
 	tenants *scope.Scope, request *tidemarkv1.ReleaseRequest, signature model.Signature, set *override.Set,
 ) (released []*model.Override, staying int, err error) {
 	var holds, pins []*model.Override
-	var lastRelease time.Time // of a hold
+	var lastRelease time.Time // when one of the selected holds was last released
 	isNamed := namedBy(request, set)
 	for _, o := range set.All() {
 		if !isNamed(o) || !selects(request, o) || !mayRelease(tenants, o) {
@@ -85,13 +96,14 @@ func (s *Service) chooseReleased(
 		switch {
 		case o.Kind == model.KindHold && o.Released.Time.After(lastRelease):
 			lastRelease = o.Released.Time
-		case o.HasEnded(signature.Time):
+		case o.HasEnded(signature.Time): // It is over already.
 		case o.Kind == model.KindHold:
 			holds = append(holds, &ended)
 		default:
 			pins = append(pins, &ended)
 		}
 	}
+	// A pin that existed when a hold was released has outlived that release. If that was within repeatTime, this request may be a retry.
 	hasStayed := func(pin *model.Override) bool { return !pin.Created.Time.After(lastRelease) }
 	mayBeRepeat := signature.Time.Sub(lastRelease) < repeatTime && slices.ContainsFunc(pins, hasStayed)
 	switch {
@@ -111,7 +123,7 @@ func (s *Service) chooseReleased(
 	}
 }
 
-// isGeneral reports whether a request leaves it to the server which of the overrides end.
+// isGeneral reports whether a request has neither an ID nor the flag all, so that the server chooses which overrides end.
 func isGeneral(request *tidemarkv1.ReleaseRequest) bool {
 	return !request.GetAll() && request.GetId() == ""
 }
@@ -128,17 +140,18 @@ func namedBy(request *tidemarkv1.ReleaseRequest, set *override.Set) func(*model.
 	return func(o *model.Override) bool { return callOf(o) == named }
 }
 
-// call identifies the call that has made an override. One call for a pattern makes a pin for each service.
+// call identifies the API call that has made an override. One call for a pattern makes a pin for each matching service.
 type call struct {
-	kind, pattern, token string
-	millis               int64
+	kind, pattern, token string // token is the name of the caller's API token
+	millis               int64  // when the call was made, as Unix time
 }
 
 func callOf(o *model.Override) call {
 	return call{o.Kind, o.Pattern, o.Created.Token, o.Created.Time.UnixMilli()}
 }
 
-// selects reports whether the services of a request are those of an override.
+// selects reports whether the name or pattern in a request selects an override. A general request has to repeat the override's own name or
+// pattern. With an ID or the flag all, a wider pattern selects it too.
 func selects(request *tidemarkv1.ReleaseRequest, o *model.Override) bool {
 	asked := request.GetServices()
 	switch {
@@ -148,14 +161,15 @@ func selects(request *tidemarkv1.ReleaseRequest, o *model.Override) bool {
 		return false
 	case o.Service != "":
 		return nameglob.Match(asked, o.Service)
-	// The override has a pattern too. Only a * is sure to match all that its wildcards match, so other wildcards select nothing.
+	// Both are patterns, and the request must cover all that the override covers. Matching one against the other shows that only for *:
+	// "shop/?" matches the text "shop/*", but covers fewer services.
 	default:
 		return !strings.ContainsAny(asked, `?[\`) && nameglob.Match(asked, o.Pattern)
 	}
 }
 
-// isOthersHold reports whether a hold with a pattern was made by a token for other tenants than the caller's. A pattern such as * covers
-// only the tenants of the token that made it, so the same text means other services to this caller.
+// isOthersHold reports whether a hold for a pattern was made with a token for other tenants than the caller's. A pattern such as * covers
+// only the tenants of the token that made the hold. So when this caller releases *, it probably does not mean that hold.
 func isOthersHold(tenants *scope.Scope, o *model.Override) bool {
 	if o.Service != "" || hasOneTenant(o.Pattern) {
 		return false
@@ -163,7 +177,7 @@ func isOthersHold(tenants *scope.Scope, o *model.Override) bool {
 	return !slices.Equal(o.Tenants, tenants.Tenants())
 }
 
-// mayRelease reports whether all that an override can apply to lies within a scope.
+// mayRelease reports whether the caller may end an override. That requires access to every service that the override could apply to.
 func mayRelease(tenants *scope.Scope, o *model.Override) bool {
 	switch {
 	case tenants == nil:
@@ -172,7 +186,7 @@ func mayRelease(tenants *scope.Scope, o *model.Override) bool {
 		return tenants.Contains(o.Service)
 	case hasOneTenant(o.Pattern):
 		return tenants.Contains(o.Pattern)
-	default:
+	default: // The pattern spans the tenants in o.Tenants, or all tenants if that is empty.
 		return len(o.Tenants) > 0 && !slices.ContainsFunc(o.Tenants, func(tenant string) bool { return !slices.Contains(tenants.Tenants(), tenant) })
 	}
 }
@@ -187,7 +201,7 @@ func (s *Service) nothingToRelease(tenants *scope.Scope, request *tidemarkv1.Rel
 	others := slices.DeleteFunc(slices.Clone(s.store.Set().All()), func(o *model.Override) bool { return o.HasEnded(time.Now()) || !selected.includes(o) })
 	slices.SortFunc(others, newestFirst)
 	switch {
-	case len(others) == 0 || request.GetId() != "":
+	case len(others) == 0 || request.GetId() != "": // There is nothing to suggest.
 	case others[0].Service != "" && selects(&tidemarkv1.ReleaseRequest{Services: request.GetServices(), All: true}, others[0]):
 		message += fmt.Sprintf(", but its services have %d: add --all to end those", len(others))
 	case mayRelease(tenants, others[0]) && isOthersHold(tenants, others[0]):
@@ -197,6 +211,7 @@ func (s *Service) nothingToRelease(tenants *scope.Scope, request *tidemarkv1.Rel
 	default:
 		message += fmt.Sprintf(", but the hold of %q applies, which only a token for all its tenants may release", others[0].Pattern)
 	}
+	// The server's configuration can hold all changes too, and no release ends that.
 	if policies := s.worker.Policies(); policies.Hold {
 		message += "; " + policies.HoldCause + ", and that hold ends only when you remove it"
 	}

@@ -8,27 +8,33 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/override"
 )
 
-// The same request for a hold or a pin may arrive twice, because a response was lost or a script ran again. That must not leave two
-// overrides, of which a release would end only one. This file recognizes such a repeat, and keeps or renews the earlier override.
+// People can override Tidemark for a time: a hold stops all changes of some services, which are containers of workloads, and a pin gives a
+// service a chosen size. An undo is a pin of an earlier size.
+//
+// The same request may arrive twice, because a response was lost or a script ran again. That must not leave two overrides, because a person
+// who ends (releases) one of them would still have the other in force. This file recognizes such a repeat, and keeps or replaces the
+// earlier override.
 
 // repeatTime is for how long a request that comes again is taken for a retry.
 const repeatTime = 5 * time.Minute
 
-// callOverrides has the overrides that a call stores, and those that it lists in its result.
+// callOverrides has the overrides that one API call writes to the table, and those that it lists in its response.
 type callOverrides struct{ stored, listed []*model.Override }
 
-// add adds a new override to the call. If it repeats an earlier override, it is dropped, and the earlier one is listed. But if it lasts
-// longer or has another effect, it replaces the earlier one. overruled has the services whose target the new override would change, as
-// after somebody has raised a pinned service by hand.
-func (c *callOverrides) add(set *override.Set, o *model.Override, overruled map[string]bool) error {
+// add adds a new override to the call. If it only repeats an earlier override, nothing is stored, and the earlier one is listed.
+//
+// The new override replaces the earlier one if it lasts longer, is newly forced, or would have an effect that the earlier one has lost.
+// That happens when a later pin has taken over, or when somebody has raised a pinned service by hand. changesTarget has the services for
+// which the new override would change the size that is to be applied.
+func (c *callOverrides) add(set *override.Set, o *model.Override, changesTarget map[string]bool) error {
 	earlier := findRepeated(set, o)
 	switch {
 	case earlier == nil:
 		if err := checkOverrideLimit(set, o); err != nil {
 			return err
 		}
-	case overruled[o.Service], addsTo(o, earlier), hasLaterPin(set, earlier, o.Created.Time):
-		renewed := *earlier
+	case changesTarget[o.Service], addsTo(o, earlier), hasLaterPin(set, earlier, o.Created.Time):
+		renewed := *earlier // End the earlier override, by storing it again as released.
 		renewed.Released = o.Created
 		renewed.Released.Reason = "renewed"
 		c.stored = append(c.stored, &renewed)
@@ -43,7 +49,7 @@ func (c *callOverrides) add(set *override.Set, o *model.Override, overruled map[
 // findRepeated returns the override that a new one asks for again, or nil.
 func findRepeated(set *override.Set, o *model.Override) *model.Override {
 	candidates, now := set.Of(o.Service, o.Service), o.Created.Time
-	if o.Service == "" {
+	if o.Service == "" { // It is a hold for a pattern of names.
 		candidates = set.All()
 	}
 	for _, earlier := range slices.Backward(candidates) {
@@ -72,6 +78,7 @@ func isSameDecision(earlier, o *model.Override) bool {
 	return o.Kind == model.KindUndo || (isSamePerson && earlier.Created.Reason == o.Created.Reason)
 }
 
+// lastsAsLong reports whether o ends no sooner than the earlier override. A zero End means never.
 func lastsAsLong(o, earlier *model.Override) bool {
 	if earlier.End.IsZero() {
 		return o.End.IsZero()
@@ -79,7 +86,8 @@ func lastsAsLong(o, earlier *model.Override) bool {
 	return o.End.IsZero() || !o.End.Before(earlier.End)
 }
 
-// addsTo reports whether an override asks for more than a retry of the earlier one would.
+// addsTo reports whether an override asks for more than a retry of the earlier one would. It does if it ends noticeably later, or if only
+// it is forced, which lets a pin be below what the service is known to need.
 func addsTo(o, earlier *model.Override) bool {
 	if o.Forced && !earlier.Forced {
 		return true

@@ -1,5 +1,9 @@
 // Package overrideapi implements OverrideService, and puts overrides into force when they begin and end. An override is what a person has
-// set for a time: a hold, which stops all changes of some services, or a pin, which gives a service a chosen size.
+// set for a time: a hold, which stops all changes of some services, or a pin, which gives a service a chosen size. An undo is a pin of the
+// size from before Tidemark's last change.
+//
+// A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. A caller's token may be
+// limited to some tenants, which are its scope.Scope. A nil scope stands for all tenants.
 package overrideapi
 
 import (
@@ -31,7 +35,7 @@ import (
 )
 
 const (
-	// maxListed is how many overrides and effects a result has.
+	// maxListed is how many overrides a response lists at most, and for how many services it describes the effect.
 	maxListed = 50
 	// maxPerService and maxPatterns limit the overrides that have not ended. The first counts those of one service, and the second those
 	// with a pattern that were made for one set of tenants.
@@ -58,14 +62,14 @@ type Service struct {
 	tables     Tables
 	store      *override.Store
 	worker     *worker.Worker
-	components *ingest.Components
+	components *ingest.Components // the agents that resize pods, and the sources that report usage
 
-	mu         sync.Mutex    // guards the two below, and is held while they are put into force
-	enforced   *override.Set // see Enforce
+	mu         sync.Mutex    // guards the two fields below, and is held throughout Enforce
+	enforced   *override.Set // the overrides that Enforce last put into force
 	enforcedAt time.Time
 }
 
-// New returns the service, and has the worker heed its overrides.
+// New returns the service, and makes the worker apply its overrides in every evaluation.
 func New(tables Tables, w *worker.Worker, components *ingest.Components) *Service {
 	s := &Service{tables: tables, store: override.NewStore(tables), worker: w, components: components}
 	w.Overrides = s.store
@@ -79,6 +83,7 @@ func (s *Service) Hold(ctx context.Context, request *tidemarkv1.HoldRequest) (*t
 		return nil, err
 	}
 	hold.ID = newID()
+	// A hold for a pattern such as * also covers services that appear later, so it has to remember the tenants of its caller.
 	if hold.Service == "" {
 		hold.Tenants = scope.FromContext(ctx).Tenants()
 	}
@@ -93,14 +98,14 @@ func (s *Service) Hold(ctx context.Context, request *tidemarkv1.HoldRequest) (*t
 
 func newID() string { return strings.ToLower(rand.Text()[:12]) }
 
-// sign returns the signature of the caller.
+// sign returns the record of who makes a decision, when and why. Its Token is the name of the caller's token, and not the secret.
 func sign(ctx context.Context, author, reason string) model.Signature {
 	caller, _ := auth.CallerService{}.GetCaller(ctx, nil) // It does not fail.
 	return model.Signature{Time: time.Now().Truncate(time.Millisecond), Author: author, Token: caller.GetName(), Reason: reason}
 }
 
 // readTerms reads what the requests Hold, Pin and Undo have in common. It returns an override without an ID, and the services that the
-// override is for, sorted by name.
+// override is for, sorted by name. The override's field Service is empty if the request has a pattern.
 func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms, kind string) (model.Override, []*summary.Summary, error) {
 	o := model.Override{Kind: kind, Created: sign(ctx, terms.GetAuthor(), terms.GetReason())}
 	var err error
@@ -119,6 +124,7 @@ func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms
 		o.Service = o.Pattern
 	}
 	services := slices.DeleteFunc(s.worker.State.Summaries(), func(one *summary.Summary) bool {
+		// A hold of a pod's main container also covers its sidecars. A pin does not.
 		main, _ := one.Main()
 		if kind != model.KindHold {
 			main = one.Service
@@ -136,12 +142,15 @@ func (s *Service) readTerms(ctx context.Context, terms *tidemarkv1.OverrideTerms
 	}
 }
 
-// expandTenant returns "shop/*" for the name of the tenant shop, and any other text as it is. A workload often has the name of its
-// namespace. If the text names both a tenant and a service, it is refused, because whoever means that one workload must not pin all its
-// neighbours.
+// expandTenant returns "shop/*" for the name of the tenant shop, and any other text as it is.
+//
+// A workload often has the name of its namespace. If there is a service such as "shop/shop", the text "shop" is refused, because a person
+// who means that one workload must not pin all its neighbours.
 func (s *Service) expandTenant(tenants *scope.Scope, text string) (string, error) {
 	if tenants != nil {
-		return text, nil // It may be a service without a tenant, and the answer must not tell this caller whether that exists.
+		// A service may also be called just "shop". If the result depended on that, a caller that is limited to some tenants could find out
+		// whether such a service exists.
+		return text, nil
 	}
 	if strings.ContainsAny(text, "/"+nameglob.Wildcards) || s.worker.State.Has(text) {
 		return text, nil
@@ -177,8 +186,9 @@ func (s *Service) isName(tenants *scope.Scope, text string) (bool, error) {
 	return false, nil
 }
 
-// isOnlyName reports whether a text with wildcards is the name of a service, and matches no service as a pattern. If it matches any, it
-// counts as a pattern. Otherwise a service that is literally called shop/* would keep a hold of shop/* from applying to the tenant.
+// isOnlyName reports whether a text with wildcard characters is to be taken literally. That is so if a service has exactly this name, and
+// the text matches no service as a pattern. If the name always won, a service that is literally called shop/* would keep a hold of shop/*
+// from applying to the whole tenant.
 func (s *Service) isOnlyName(tenants *scope.Scope, text string) bool {
 	if !tenants.Contains(text) || !s.worker.State.Has(text) {
 		return false
@@ -188,6 +198,7 @@ func (s *Service) isOnlyName(tenants *scope.Scope, text string) bool {
 	})
 }
 
+// hasOneTenant reports whether a pattern spells out its tenant, as "shop/*" does and "*/web" does not.
 func hasOneTenant(pattern string) bool {
 	tenant := model.Tenant(pattern)
 	return tenant != "" && !strings.ContainsAny(tenant, nameglob.Wildcards)
@@ -231,7 +242,8 @@ func readPeriod(terms *tidemarkv1.OverrideTerms, now time.Time) (start, end time
 
 func describeTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// checkOverrideLimit fails if a new override would exceed maxPerService or maxPatterns. Every evaluation goes through those overrides.
+// checkOverrideLimit fails if a new override would exceed maxPerService or maxPatterns. Each evaluation of a service has to check
+// all its overrides and all patterns, so their number is limited.
 func checkOverrideLimit(set *override.Set, o *model.Override) error {
 	others, most, subject := set.Of(o.Service, o.Service), maxPerService, o.Service
 	if o.Service == "" {
@@ -285,7 +297,8 @@ func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.
 	return nil
 }
 
-// withClickHouse makes a call unless ClickHouse is known to be away, and says in its error what a person can do then.
+// withClickHouse runs call, unless ClickHouse is known to be down. For an outage or a timeout, it returns an API error that says how to
+// stop changes without ClickHouse.
 func (s *Service) withClickHouse(ctx context.Context, call func() error) error {
 	err := s.worker.Outage()
 	if !errors.Is(err, clickhouse.ErrUnavailable) {
@@ -295,7 +308,8 @@ func (s *Service) withClickHouse(ctx context.Context, call func() error) error {
 		return err
 	}
 	cause := err.Error()
-	if scope.FromContext(ctx) != nil { // ClickHouse's message may quote any service.
+	// ClickHouse's message may quote the services of any tenant, so hide it from a caller that is limited to some.
+	if scope.FromContext(ctx) != nil {
 		cause = "ClickHouse cannot be used"
 	}
 	message := fmt.Sprintf("the decision could not be stored (%.500s): %s", cause, OutageHint)

@@ -16,8 +16,11 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/api"
 )
 
-// Undo takes back Tidemark's last change of a service, or all its changes since a time, by pinning the size from before. Temporary CPU does
-// not count as a change.
+// Undo takes back Tidemark's last change of each selected service, or all its changes since a time. A service is one container of a
+// workload.
+//
+// It works by making a pin, which keeps a service at a chosen size, here the size from before the change. CPU that was added only
+// temporarily, as for a surge of load, does not count as a change.
 func (s *Service) Undo(ctx context.Context, request *tidemarkv1.UndoRequest) (*tidemarkv1.UndoResponse, error) {
 	base, services, err := s.readTerms(ctx, request.GetTerms(), model.KindUndo)
 	if err != nil {
@@ -32,7 +35,8 @@ func (s *Service) Undo(ctx context.Context, request *tidemarkv1.UndoRequest) (*t
 	if !since.IsZero() {
 		period, remark = "since "+recommender.Date(since), "that takes back the changes up to "
 	}
-	// The targets are read for one batch after the other, in the order in which the services come.
+	// The past targets, which are the sizes that Tidemark has asked for, show which changes were Tidemark's. To save queries, they are read
+	// for 100 services at a time. That relies on pinEach, which visits the services in the sorted order of unread.
 	var (
 		targets map[string][]recommender.PastTarget
 		unread  = names(services)
@@ -55,8 +59,10 @@ func (s *Service) Undo(ctx context.Context, request *tidemarkv1.UndoRequest) (*t
 			if err := readTargets(service); err != nil {
 				return choice{}, err
 			}
+			// changed is the time of the change that is undone. whyLeft explains each resource that is left out of the pin, for example
+			// because a person has changed it since.
 			pin, changed, whyLeft := recommender.Undo(p, h, targets[service], since)
-			pin.Restores = true
+			pin.Restores = true // The service has had this size, so a large amount is not refused as a typo.
 			chosen := choice{pin: pin, remark: remark + recommender.Date(changed)}
 			for _, r := range size.Resources {
 				if whyLeft[r] != "" {
@@ -81,9 +87,9 @@ func withoutNeeded(service string, pin recommender.Pin, p *recommender.Policy, h
 		}
 		lowersLimit := pin.Limits.Get(r) > 0 && pin.Limits.Get(r) < h.Limits.Get(r)
 		if amount > h.Current.Get(r) && !lowersLimit {
-			continue // The service may need even more, but a refusal would leave it with less.
+			continue // The undo raises this resource. Even if that is not enough, refusing it would leave the service with less.
 		}
-		part := pin
+		part := pin // Check this resource alone.
 		part.Size = size.Size{}
 		part.Size.Set(r, amount)
 		if needs, _ := part.Objections(p, h); len(needs) > 0 {
@@ -95,8 +101,8 @@ func withoutNeeded(service string, pin recommender.Pin, p *recommender.Policy, h
 	return pin, refused
 }
 
-// readSince returns how far back an undo goes, or the zero time. The limit is 8 days, because the history keeps only some of the older
-// changes, so not all of them could be taken back.
+// readSince returns how far back an undo goes, or the zero time for only the last change. The limit is 8 days (recommender.Window). The
+// history keeps only some of the older changes, so not all of those could be taken back.
 func readSince(asked *timestamppb.Timestamp, now time.Time) (time.Time, error) {
 	const clockSkew = time.Minute
 	switch since := asked.AsTime(); {

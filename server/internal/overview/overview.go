@@ -1,4 +1,7 @@
 // Package overview implements OverviewService: the hourly totals of the fleet, the list of policies, and the comparison of policy files.
+//
+// The fleet is all services. A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. A
+// policy says how the services that it selects are sized.
 package overview
 
 import (
@@ -31,13 +34,14 @@ type Tables interface {
 type Service struct {
 	tidemarkv1.UnsafeOverviewServiceServer
 
-	// AddAgentFacts, if set, adds to a history what the service's agent can do.
+	// AddAgentFacts, if set, records in a service's history how its agent can resize pods, for example in place. The recommended size
+	// depends on that, so a comparison of policies needs it too.
 	AddAgentFacts func(service string, h *model.History)
 
 	tables    Tables
 	state     *state.State
 	policies  func() *policy.Set
-	comparing *semaphore.Weighted // One page is compared at a time, so that evaluations keep their connections.
+	comparing *semaphore.Weighted // allows one DiffPolicy at a time, which leaves ClickHouse connections for evaluations
 }
 
 // New returns the service.
@@ -45,10 +49,12 @@ func New(tables Tables, state *state.State, policies func() *policy.Set) *Servic
 	return &Service{tables: tables, state: state, policies: policies, comparing: semaphore.NewWeighted(1)}
 }
 
-// SaveTotals stores the sums of each tenant as those of the present hour. It stores nothing while more than a tenth of the services have
-// not been evaluated, as after a start, since their usage would be missing.
+// SaveTotals stores the requested, used and recommended resources of each tenant for the present hour.
+//
+// The server knows the usage of a service only after it has evaluated that service. While more than a tenth have not been evaluated, as
+// after a start, the sum would be too low, so nothing is stored.
 func (s *Service) SaveTotals(ctx context.Context) error {
-	summaries, tenants, unseen := s.state.Summaries(), map[string]clickhouse.Totals{}, 0
+	summaries, tenants, unseen := s.state.Summaries(), map[string]clickhouse.Totals{}, 0 // unseen counts the unevaluated services.
 	for _, one := range summaries {
 		tenant := savings.Tenant(one.Service)
 		tenants[tenant] = tenants[tenant].Plus(clickhouse.Totals{
@@ -64,7 +70,7 @@ func (s *Service) SaveTotals(ctx context.Context) error {
 	return s.tables.SaveTotals(ctx, map[time.Time]map[string]clickhouse.Totals{time.Now(): tenants})
 }
 
-// ListTotals returns the stored sums of the caller's tenants.
+// ListTotals returns the stored hourly sums of the tenants that the caller's token may see. The default period is 8 days.
 func (s *Service) ListTotals(ctx context.Context, request *tidemarkv1.ListTotalsRequest) (*tidemarkv1.ListTotalsResponse, error) {
 	since := time.Now().Add(-cmp.Or(request.GetPeriod().AsDuration(), recommender.Window)).Truncate(time.Hour)
 	hours, err := s.tables.Totals(ctx, scope.FromContext(ctx).Tenants(), since)

@@ -14,7 +14,12 @@ import (
 	"github.com/tidemark-project/tidemark/server/whatif"
 )
 
+// A policy selects services, which are containers of workloads, and says how they are sized. The server reads its policies from one file.
+
 // ListPolicies returns the policies in force, each with the number of the caller's services that it sizes.
+//
+// The caller's token may be limited to some tenants, which are usually namespaces. Such a caller sees only the policies of its own
+// services, and no selectors, because those may name other tenants.
 func (s *Service) ListPolicies(ctx context.Context, _ *tidemarkv1.ListPoliciesRequest) (*tidemarkv1.ListPoliciesResponse, error) {
 	visible, counts := scope.FromContext(ctx), map[string]int32{}
 	for _, one := range s.state.Summaries() {
@@ -23,12 +28,12 @@ func (s *Service) ListPolicies(ctx context.Context, _ *tidemarkv1.ListPoliciesRe
 		}
 	}
 	set := s.policies()
-	response := &tidemarkv1.ListPoliciesResponse{Hold: set.Hold}
+	response := &tidemarkv1.ListPoliciesResponse{Hold: set.Hold} // Hold says that all changes are stopped.
 	for _, listed := range set.List() {
 		summary := &tidemarkv1.PolicySummary{
 			Name: listed.Policy.Name, Profile: policy.ProfileOf(listed.Policy.Rule), Settings: api.SettingsToAPI(listed.Values), Services: counts[listed.Policy.Name],
 		}
-		if visible == nil { // Selectors may name other tenants.
+		if visible == nil { // The caller may see all tenants.
 			summary.Selectors = api.SettingsToAPI(listed.Selectors)
 		}
 		if visible == nil || summary.GetServices() > 0 {
@@ -47,6 +52,8 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 	if err != nil {
 		return nil, err
 	}
+	// Without a baseline file, the new file is compared with the policies in force. One that is present but empty stands for the built-in
+	// policy, which Load returns for an empty path.
 	if len(request.GetBaselineFile()) > 0 {
 		before, err = api.ParsePolicy("baseline_file", request.GetBaselineFile(), defaultMode)
 	} else if request.BaselineFile != nil {
@@ -55,10 +62,12 @@ func (s *Service) DiffPolicy(ctx context.Context, request *tidemarkv1.DiffPolicy
 	if err != nil {
 		return nil, err
 	}
+	// Compare one page at a time, which leaves ClickHouse connections for the regular evaluations.
 	if err := s.comparing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer s.comparing.Release(1)
+	// No filter by tenant is needed: only tokens for all tenants may make this call.
 	services, more := s.state.List(&state.Filter{}, request.GetPageToken(), evaluation.MaxBatchSize)
 	response := &tidemarkv1.DiffPolicyResponse{Services: int32(len(services)), Total: int32(s.state.Len())}
 	if more {

@@ -13,7 +13,7 @@ import (
 // MaxBytes is the most that the items of a response take together.
 const MaxBytes = 3 << 20
 
-// itemOverhead is the most that the tag and length of an item take.
+// itemOverhead is the most bytes that protobuf adds to an item of a repeated field, for its tag and its length.
 const itemOverhead = 6
 
 // Fit returns the first items that fit into maxBytes, and at least one, so that paging makes progress.
@@ -27,7 +27,8 @@ func Fit[M proto.Message](items []M, maxBytes int) []M {
 	return items
 }
 
-// FitLines returns the first lines that fit into maxBytes, and one that counts the rest.
+// FitLines returns the first lines that fit into maxBytes, each shortened to 16 KiB. If any are left out, it adds a line such as "and 3
+// more".
 func FitLines(lines []string, maxBytes int) []string {
 	const maxLineBytes = 16 << 10
 	lines = slices.Clone(lines)

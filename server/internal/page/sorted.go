@@ -3,7 +3,10 @@ package page
 import "slices"
 
 // Sorted returns what would be items[skip:skip+count] after sorting, or as much of that as exists. It overwrites the items.
-// Early pages of a long list take about one comparison for each item.
+//
+// It avoids sorting a long list for an early page. Only the smallest skip+count items matter, so it collects candidates, and whenever it
+// has four times that many, it sorts them and drops the excess. After that, one comparison with the last item that was kept rejects most
+// others.
 func Sorted[T any](items []T, skip, count int, compare func(a, b T) int) []T {
 	if skip >= len(items) {
 		return nil

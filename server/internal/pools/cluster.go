@@ -12,11 +12,11 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// Several sources may report the nodes of the same cluster, for example one from the API server and one from Prometheus, and they need not
-// name the cluster. This file groups their reports by cluster, so that no node is counted twice. The best report of a cluster supplies its
-// nodes; see rank.
+// A source is a program that reports a cluster's workloads and nodes to the server. Several sources may report the same cluster, for
+// example one from the API server and one from Prometheus, and they need not name the cluster. This file groups their reports by cluster,
+// so that no node is counted twice. The nodes are taken from the best report: a recent one, preferably from the API server.
 
-// maxReportAge is how long a report stands for the present nodes.
+// maxReportAge is the age from which a report is stale: it no longer tells which nodes exist.
 const maxReportAge = 30 * time.Minute
 
 // reporter is a source, and its name for a cluster.
@@ -28,9 +28,9 @@ type cluster struct {
 	report      clickhouse.NodeReport // the best one
 	isStale     bool
 	hasNode     map[string]bool
-	hourlyCosts map[string]float64 // by node, from the best report that has any
-	// history says from which source the hourly history of the cluster is shown. The histories of two sources are never joined: they may
-	// differ in prices and pools, and the step from one to the other would look like a change of the bill.
+	hourlyCosts map[string]float64 // by node, from the best report that has costs
+	// history is the source whose hourly records of nodes and costs are shown for the cluster. The records of two sources are never joined:
+	// they may differ in prices and node pools, and the step from one to the other would look like a change of the bill.
 	history reporter
 }
 
@@ -50,6 +50,7 @@ func findClusters(reports []clickhouse.NodeReport, now time.Time) (clusters []*c
 			clusters = append(clusters, c)
 		}
 	}
+	// Several clusters have to be told apart, so name the unnamed ones after their source.
 	if len(clusters) > 1 {
 		for _, c := range clusters {
 			c.name = cmp.Or(c.name, c.report.GetSource())
@@ -78,7 +79,7 @@ func newCluster(report clickhouse.NodeReport, now time.Time) *cluster {
 func (c *cluster) rank(now time.Time) int64 {
 	switch {
 	case c.isStale:
-		return int64(now.Sub(c.report.Time))
+		return int64(now.Sub(c.report.Time)) // in nanoseconds, so far above 1
 	case c.report.GetFromApiServer():
 		return 0
 	default:
@@ -93,7 +94,7 @@ func (c *cluster) repeats(better *cluster) bool {
 		return c.name == better.name // The names of nodes may be the same in two clusters.
 	}
 	if c.isStale && c.name == better.name {
-		return true // Its source has probably been replaced, and so may all its nodes have been.
+		return true // Both are unnamed. The stale source has probably been replaced, and its nodes may all be gone.
 	}
 	shared := 0
 	for node := range c.hasNode {
@@ -104,7 +105,8 @@ func (c *cluster) repeats(better *cluster) bool {
 	return 2*shared > min(len(c.hasNode), len(better.hasNode))
 }
 
-// complete adds what only another source of the cluster knows. Prometheus may have OpenCost's prices, which the API server does not.
+// complete adds the name and the prices from another report of the same cluster, where c lacks them. Prometheus may have OpenCost's prices,
+// which the API server does not. The history comes from the same source as the prices.
 func (c *cluster) complete(other *cluster) {
 	if other.isStale {
 		return
@@ -127,6 +129,7 @@ func (c *cluster) presentNodes() []nodepool.Node {
 	return nodes
 }
 
+// notes returns remarks about the report, for the person who reads the estimate of how many nodes the cluster needs.
 func (c *cluster) notes() []string {
 	if c.isStale {
 		return []string{fmt.Sprintf("The nodes were last reported on %s, by %s. They are left out of the estimate, and do not count as saved.",

@@ -22,7 +22,7 @@ import (
 
 const (
 	trendPeriod = 30 * 24 * time.Hour
-	// A pool has kept its nodes if its requests fell by minRequestsFall, and its capacity by less than maxCapacityFall.
+	// A pool has kept its nodes if its requests fell by at least the share minRequestsFall, but its capacity by less than maxCapacityFall.
 	minRequestsFall = 0.1
 	maxCapacityFall = 0.02
 	// maxKeptPools is how many such pools of a cluster are named.
@@ -31,19 +31,19 @@ const (
 
 // history is the pools of one cluster in the hours that were reported. A pool that is missing from such an hour had no nodes.
 type history struct {
-	hours    [][]clickhouse.PoolHour
-	prices   savings.Prices
+	hours    [][]clickhouse.PoolHour // oldest first; each hour has a row for each pool
+	prices   savings.Prices          // the server's prices for CPU and memory, for nodes that have no price of their own
 	currency string
 }
 
-// sums are those of some pools, as a mean over some hours.
+// sums has the totals of one or all pools, averaged over some hours.
 type sums struct {
-	nodes, cost, requestsWorth float64
+	nodes, cost, requestsWorth float64 // cost is for a month; requestsWorth is the part of it that pods have requested
 	capacity, requests         savings.Amount
-	hasOwnPrices               bool
+	hasOwnPrices               bool // the nodes were reported with prices, as from OpenCost
 }
 
-// mean returns the sums of a pool, or of all if the name is empty.
+// mean returns the totals of a pool, averaged over the hours. An empty name stands for all pools together.
 func (h history) mean(hours [][]clickhouse.PoolHour, pool string) (s sums) {
 	count := float64(len(hours))
 	share := func(r nodepool.Resources) savings.Amount {
@@ -66,7 +66,7 @@ func (h history) mean(hours [][]clickhouse.PoolHour, pool string) (s sums) {
 	return s
 }
 
-// ratio divides two amounts, weighing CPU and memory by their prices. It is 1 if the second is nothing.
+// ratio returns a divided by b, weighing CPU and memory by their prices. It is 1 if b is zero.
 func (h history) ratio(a, b savings.Amount) float64 {
 	if h.prices.Weight(b) == 0 {
 		return 1
@@ -108,6 +108,7 @@ func (h history) trends() []string {
 	return append([]string{sentence}, h.describeKeptPools(first, last)...)
 }
 
+// describeKeptPools names the largest pools whose requests fell between the first and the last hours, while their capacity did not.
 func (h history) describeKeptPools(first, last [][]clickhouse.PoolHour) (sentences []string) {
 	largestFirst := func(a, b clickhouse.PoolHour) int { return cmp.Compare(b.Capacity.CPUMillis, a.Capacity.CPUMillis) }
 	for _, row := range slices.SortedStableFunc(slices.Values(last[len(last)-1]), largestFirst) {

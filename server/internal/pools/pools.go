@@ -1,5 +1,8 @@
-// Package pools implements PoolService, which estimates how many nodes each node pool would need with the recommended sizes. Nothing in it
-// runs in the background: sources store their nodes in ClickHouse, and an estimate is made when somebody asks for one.
+// Package pools implements PoolService, which estimates how many nodes each node pool would need if all services had their recommended
+// sizes. A service is one container of a workload.
+//
+// Nothing in it runs in the background. Sources, the programs that report a cluster to the server, send their nodes, which are stored in
+// ClickHouse. An estimate is made when somebody asks for one.
 package pools
 
 import (
@@ -26,8 +29,8 @@ import (
 )
 
 const (
-	// An estimate that has taken longer than slowEstimate is used again for reuseFactor times as long, so that open consoles cost
-	// about a hundredth of a core.
+	// The web console asks for estimates again and again. If one has taken longer than slowEstimate to compute, it is cached for
+	// reuseFactor times that duration, up to maxReuse. Open consoles thus cost about a hundredth of a core.
 	slowEstimate = 500 * time.Millisecond
 	reuseFactor  = 100
 	maxReuse     = 5 * time.Minute
@@ -59,8 +62,8 @@ type Service struct {
 // estimate is an answer of ListPools. It is shared, and never changed.
 type estimate struct {
 	response  *tidemarkv1.ListPoolsResponse
-	histories map[string]reporter // by the names of clusters
-	expires   time.Time
+	histories map[string]reporter // by cluster name: the source whose hourly records are shown
+	expires   time.Time           // zero if the estimate is not to be reused
 }
 
 // New returns the service. The currency is also that of the prices which come with nodes.
@@ -70,6 +73,7 @@ func New(tables Tables, state *state.State, prices savings.Prices, currency stri
 
 // WriteNodes stores the nodes of a cluster.
 func (s *Service) WriteNodes(ctx context.Context, request *tidemarkv1.WriteNodesRequest) (*tidemarkv1.WriteNodesResponse, error) {
+	// A report covers the pods of all namespaces, so the caller's token must too.
 	if err := scope.FromContext(ctx).CheckWholeCluster(request.GetCluster()); err != nil {
 		return nil, err
 	}
@@ -89,7 +93,7 @@ func (s *Service) ListPools(ctx context.Context, _ *tidemarkv1.ListPoolsRequest)
 	return latest.response, err
 }
 
-// ListPoolHours returns the history of a cluster, or of one of its pools.
+// ListPoolHours returns the history of a cluster, or of one of its pools. The default period is 8 days.
 func (s *Service) ListPoolHours(ctx context.Context, request *tidemarkv1.ListPoolHoursRequest) (*tidemarkv1.ListPoolHoursResponse, error) {
 	latest, err := s.latestEstimate(ctx)
 	if err != nil {
@@ -111,6 +115,7 @@ func (s *Service) readHistory(ctx context.Context, from reporter, period time.Du
 	return history{hours: hours, prices: s.prices, currency: s.currency}, err
 }
 
+// latestEstimate returns the cached estimate, or computes a new one if that has expired.
 func (s *Service) latestEstimate(ctx context.Context) (estimate, error) {
 	if err := s.estimating.Acquire(ctx, 1); err != nil {
 		return estimate{}, err
@@ -126,7 +131,7 @@ func (s *Service) latestEstimate(ctx context.Context) (estimate, error) {
 	}
 	// Measure only the computation. A slow ClickHouse is no reason to reuse an old estimate.
 	begin = time.Now()
-	clusters := findClusters(reports, begin)
+	clusters := findClusters(reports, begin) // Several sources may have reported the same cluster.
 	next := estimate{response: s.estimatePools(clusters), histories: map[string]reporter{}}
 	if took := time.Since(begin); took > slowEstimate {
 		next.expires = time.Now().Add(min(reuseFactor*took, maxReuse))
@@ -159,7 +164,8 @@ func (s *Service) estimatePools(clusters []*cluster) *tidemarkv1.ListPoolsRespon
 	if len(nodes) > 0 {
 		sizes, elsewhere := s.sizesOn(nodes)
 		response = poolapi.EncodeReport(nodepool.Estimate(nodes, sizes, nodepool.Prices(s.prices)), currency)
-		if 10*elsewhere > len(sizes) { // There are always a few whose pods are newer than the report, or wait for a node.
+		// Warn only if many services are missing. There are always a few whose pods are newer than the report, or wait for a node.
+		if 10*elsewhere > len(sizes) {
 			response.Notes = append(response.Notes, fmt.Sprintf("The estimate covers %d of %d services, as the others had no pod on the reported nodes. %s",
 				len(sizes), len(sizes)+elsewhere, whoReports))
 		}
@@ -171,7 +177,8 @@ func (s *Service) estimatePools(clusters []*cluster) *tidemarkv1.ListPoolsRespon
 	return response
 }
 
-// sizesOn returns the recommended sizes of the services on some nodes, and counts the services whose replicas are elsewhere.
+// sizesOn returns the recommended sizes of the services that have a pod on one of the nodes. elsewhere counts the services that have
+// replicas, but none on these nodes.
 func (s *Service) sizesOn(nodes []nodepool.Node) (sizes nodepool.Sizes, elsewhere int) {
 	isPlaced := map[string]bool{}
 	for _, node := range nodes {
@@ -189,7 +196,7 @@ func (s *Service) sizesOn(nodes []nodepool.Node) (sizes nodepool.Sizes, elsewher
 			}
 			continue
 		}
-		if r, err := one.Recommendation(); err == nil { // Otherwise the pods count with their requests.
+		if r, err := one.Recommendation(); err == nil { // Without one, the estimate uses the pods' present requests.
 			sizes[one.Service] = savings.ForNodes(r)
 		}
 	}

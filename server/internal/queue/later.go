@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// This file schedules evaluations for a later time, such as the end of a service's cool-down. Services that are due at the same time share
-// a timer.
+// The queue holds services, which are containers of workloads, until their size is evaluated. This file adds a service to the queue at a
+// later time, such as when the waiting time after its last resize ends. Services that are due at the same time share a timer.
 
-// wakeUp holds the services that are due at one time. That may be much of a fleet, as when the hours begin in which a policy allows
-// changes.
+// wakeUp holds the services that are due at one time. They can be thousands: if a policy allows changes only from 22:00, all its services
+// are due then.
 type wakeUp struct {
-	at       int64
+	at       int64 // Unix time in nanoseconds; the key in Queue.wakeUps
 	services map[string]bool
 	timer    *time.Timer
 }
 
-// EnqueueAt asks for a periodic evaluation at a later time, in place of the one that the last call asked for. The zero time only
-// cancels that one.
+// EnqueueAt schedules an evaluation of a service, with the low priority of Periodic. A service has at most one such time, so a call
+// replaces the previous one. The zero time only cancels it.
 func (q *Queue) EnqueueAt(service string, at time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -41,14 +41,16 @@ func (q *Queue) EnqueueAt(service string, at time.Time) {
 	w.services[service], q.wakeUpOf[service] = true, w
 }
 
-// wake enqueues services in the order of their names. In any other, ClickHouse would read ten times as many rows for each batch.
+// wake enqueues the services that are due, sorted by name. Workers read services from ClickHouse in batches, and the rows of neighbouring
+// names are stored together. In any other order, ClickHouse would read ten times as many rows for each batch.
 func (q *Queue) wake(w *wakeUp) {
 	q.mu.Lock()
 	services := slices.Sorted(maps.Keys(w.services))
 	for _, service := range services {
 		delete(q.wakeUpOf, service)
 	}
-	if q.wakeUps[w.at] == w { // The timer may have fired just as its last service was taken out.
+	// The timer may have fired just as EnqueueAt removed w, and a new wakeUp may have the same time by now.
+	if q.wakeUps[w.at] == w {
 		delete(q.wakeUps, w.at)
 	}
 	q.mu.Unlock()

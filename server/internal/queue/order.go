@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// This file orders the services that wait for an evaluation. There are three lanes, each first in, first out. The urgent lane is for
-// signals, such as an OOM kill, and for requests by people. The next is for surges, which are shortages of CPU. The routine lane is for the
-// sweep, the regular evaluation of all services.
+// This file orders the services (containers of workloads) that wait for an evaluation of their size. There are three lanes, each first in,
+// first out. The urgent lane is for signals, such as an OOM kill, and for requests by people. The next is for surges, which are shortages
+// of CPU. The routine lane is for the sweep, the regular evaluation of all services.
 
 // maxOvertakings is how many services in a row go ahead of a routine one, so that a flood of signals does not stop the sweep.
 const maxOvertakings = 3
@@ -38,10 +38,10 @@ func (e *Evaluation) priority() priority {
 type urgentFirst struct {
 	queue      *Queue
 	lanes      [routine + 1]list.List
-	waiting    [routine + 1]atomic.Int64 // their lengths, for those who do not hold the lock
+	waiting    [routine + 1]atomic.Int64 // the lengths of the lanes, for readers that do not hold the workqueue's lock
 	places     map[string]place
-	overtaken  int           // how often the first routine service has been passed over
-	urgentCame chan struct{} // has a value after the urgent lane has grown
+	overtaken  int           // how many services in a row have gone ahead of a waiting routine one
+	urgentCame chan struct{} // wakes Queue.AwaitUrgent when a service joins the urgent lane
 }
 
 // place is where a service waits.
@@ -69,14 +69,15 @@ func (o *urgentFirst) Push(service string) {
 	}
 }
 
-// Touch moves a service to an earlier lane when a new trigger calls for that.
+// Touch is called when a service that already waits is added again. It moves the service to a more urgent lane if the new request calls for
+// that, as when an OOM kill comes during a sweep.
 func (o *urgentFirst) Touch(service string) {
 	if p := o.places[service]; o.queue.priorityOf(service) < p.lane {
 		o.Push(o.remove(p))
 	}
 }
 
-// Pop takes the next service out.
+// Pop takes the next service out. The workqueue calls it only if one waits.
 func (o *urgentFirst) Pop() string {
 	lane := urgent
 	if o.overtaken >= maxOvertakings && o.waits(routine) {
@@ -103,6 +104,7 @@ func (o *urgentFirst) remove(p place) string {
 // Len returns how many services wait.
 func (o *urgentFirst) Len() int { return len(o.places) }
 
+// priorityOf returns the lane for the next evaluation of a service, given all that has triggered it so far.
 func (q *Queue) priorityOf(service string) priority {
 	q.mu.Lock()
 	defer q.mu.Unlock()

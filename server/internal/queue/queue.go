@@ -1,7 +1,10 @@
-// Package queue decides which service is evaluated next. It holds every service at most once.
+// Package queue decides which service is evaluated next. A service is one container of a workload, and an evaluation computes its
+// recommended size. The queue holds every service at most once.
 //
-// client-go's workqueue does the work: it never gives out a service twice at once, and it delays those that failed. A map
-// beside it holds the triggers, attempts and errors that people want to see.
+// client-go's workqueue does the work: it never gives out a service twice at once, and it delays those that failed. A map beside it holds
+// the triggers, attempts and errors that people want to see.
+//
+// Services wait in one of three lanes, by priority: urgent (Manual and Signal), surging (Surge) and routine (Periodic).
 package queue
 
 import (
@@ -19,8 +22,11 @@ type Trigger int
 
 // The triggers.
 const (
+	// Periodic is a routine request, such as from the sweep, the regular evaluation of all services.
 	Periodic Trigger = iota
+	// Manual is a request by a person.
 	Manual
+	// Signal is an event that needs a quick answer, such as an OOM kill.
 	Signal
 	// Surge is a signal of a shortage of CPU. Load comes to many services at once, so it waits behind Manual and Signal.
 	Surge
@@ -41,37 +47,40 @@ var ErrShutDown = errors.New("the server is stopping")
 
 // Queue is safe for concurrent use.
 type Queue struct {
-	work   workqueue.TypedRateLimitingInterface[string]
-	order  *urgentFirst
-	done   chan struct{} // closed at the shut-down
-	taking chan struct{} // a lock of Take: only its holder can rely on Len. A mutex would stop the clock of testing/synctest.
+	work  workqueue.TypedRateLimitingInterface[string]
+	order *urgentFirst  // the lanes, in which work keeps the waiting services
+	done  chan struct{} // closed at the shut-down
+	// taking is a lock that is held while a batch is taken, so that work.Get does not block after work.Len was above 0. It is a channel,
+	// because waiting for a mutex would stop the clock of testing/synctest.
+	taking chan struct{}
 
 	maxAttempts int
 
 	mu    sync.Mutex // never held while work is called, as work calls the order, which locks mu
 	items map[string]*item
-	tally tally // of the items
-	// The requests of EnqueueAt. The workqueue can neither postpone nor cancel a delay, and these may last for months.
-	wakeUps  map[int64]*wakeUp // by Unix time in nanoseconds
-	wakeUpOf map[string]*wakeUp
+	tally tally // counts the items for Stats; remove an item before changing it, and add it again afterwards
+	// The evaluations that EnqueueAt has scheduled. They have their own timers, because the workqueue can neither postpone nor cancel a
+	// delay, and these may last for months.
+	wakeUps  map[int64]*wakeUp  // by Unix time in nanoseconds
+	wakeUpOf map[string]*wakeUp // by service
 }
 
 // item is a service that waits, runs, backs off or was given up.
 type item struct {
-	next    *Evaluation // that waits, or nil
-	running *Evaluation // or nil
+	next    *Evaluation // the evaluation that waits to begin, or nil
+	running *Evaluation // the evaluation that a worker has taken, or nil
 	// isPreemptible says that a more urgent request may take the service out of its running batch; see AllowPreemption.
 	isPreemptible bool
 	attempts      int // failures in a row
 	lastError     error
-	index         int // in its lane of the tally, while it waits
+	index         int // its position in the tally's heap, while it waits
 }
 
 // Evaluation is one evaluation of a service. Everybody who asks for it before it begins gets the same one.
 type Evaluation struct {
 	Triggers []Trigger
 	Since    time.Time // of the oldest request, or of the first urgent one
-	Signal   time.Time // of the oldest one because of a signal; zero without any
+	Signal   time.Time // when the first request with the trigger Signal came; zero without any
 	done     chan struct{}
 	err      error
 }
@@ -82,7 +91,7 @@ func (e *Evaluation) Done() <-chan struct{} { return e.done }
 // Err returns why the evaluation failed. It may be called once Done is closed.
 func (e *Evaluation) Err() error { return e.err }
 
-// Urgent reports whether somebody waits for the evaluation.
+// Urgent reports whether the evaluation has any trigger other than Periodic.
 func (e *Evaluation) Urgent() bool { return e.priority() != routine }
 
 // New returns an empty queue. All fields of the retries must be above 0.
@@ -92,7 +101,8 @@ func New(retries Retries) *Queue {
 	base := workqueue.NewTypedWithConfig(workqueue.TypedQueueConfig[string]{Queue: q.order})
 	delaying := workqueue.NewTypedDelayingQueueWithConfig(workqueue.TypedDelayingQueueConfig[string]{Queue: base})
 	q.work = workqueue.NewTypedRateLimitingQueueWithConfig(
-		// One limiter for each service: the default one has a bucket for all, and an outage would fill it for minutes.
+		// Use only a backoff for each service. The default limiter also has a token bucket for all of them, and after an outage that would
+		// delay retries for minutes.
 		workqueue.NewTypedItemExponentialFailureRateLimiter[string](retries.MinBackoff, retries.MaxBackoff),
 		workqueue.TypedRateLimitingQueueConfig[string]{DelayingQueue: delaying},
 	)
@@ -129,6 +139,7 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 	if !backsOff || preempts {
 		q.work.Add(service)
 	}
+	// The workqueue gives a service out again only after Done. The worker that had it will not call Finish for it any more.
 	if preempts {
 		q.work.Done(service)
 	}
@@ -203,6 +214,7 @@ func (q *Queue) setPreemptible(batch map[string]*Evaluation, isPreemptible bool)
 	}
 }
 
+// request adds triggers to the waiting evaluation, which it creates if there is none, and returns that evaluation.
 func (i *item) request(since time.Time, triggers ...Trigger) *Evaluation {
 	if i.next == nil {
 		i.next = &Evaluation{Since: since, done: make(chan struct{})}
@@ -298,8 +310,9 @@ func (q *Queue) AwaitUrgent() bool {
 	}
 }
 
-// start returns the evaluation that waits for the service. It returns nil if an earlier evaluation made this retry obsolete, and after the
-// shut-down, when the workqueue still gives out what waited.
+// start marks the waiting evaluation of a service as running, and returns it. It returns nil if none waits: the workqueue cannot cancel a
+// delayed retry, so it gives the service out even if another evaluation has succeeded meanwhile. It also returns nil after the shut-down,
+// when the workqueue still gives out what waited.
 func (q *Queue) start(service string) *Evaluation {
 	q.mu.Lock()
 	defer q.mu.Unlock()

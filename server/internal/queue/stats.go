@@ -5,10 +5,13 @@ import (
 	"time"
 )
 
+// The queue holds services, which are containers of workloads, until a worker has evaluated their size. This file counts them. Services
+// that wait are counted in two lanes: Routine for periodic evaluations, and Urgent for all others, such as after an OOM kill.
+
 // Stats counts the services in the queue by their state, for the status and the metrics.
 type Stats struct {
 	Urgent, Routine             Lane
-	Running, BackingOff, Failed int
+	Running, BackingOff, Failed int // BackingOff waits for a retry; Failed has used up its retries
 }
 
 // Lane counts the services that wait in one lane.
@@ -24,24 +27,24 @@ func (q *Queue) Stats() Stats {
 	return q.tally.stats()
 }
 
-// StatsOf is Stats for some services.
+// StatsOf is like Stats, but counts only the services for which contains returns true.
 func (q *Queue) StatsOf(contains func(service string) bool) Stats {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var subset tally
 	for service, i := range q.items {
 		if contains(service) {
-			subset.add(new(*i))
+			subset.add(new(*i)) // a copy, because add overwrites the index that the item has in q.tally
 		}
 	}
 	return subset.stats()
 }
 
-// tally keeps the counts of Stats up to date as items change. To count the items of a whole fleet for each status would hold the queue's
-// lock, and so delay signals, for tens of milliseconds. An item must be removed from the tally before it changes, and added again
-// afterwards.
+// tally keeps the counts of Stats up to date as items change. Counting all items on each call would hold the queue's lock for tens of
+// milliseconds in a large cluster, and delay the answer to an OOM kill. An item must be removed from the tally before it changes, and added
+// again afterwards.
 type tally struct {
-	states          [Failed + 1]int
+	states          [Failed + 1]int // the number of items, by State
 	urgent, routine oldestFirst
 }
 
@@ -73,7 +76,7 @@ func (t *tally) stats() Stats {
 	}
 }
 
-// oldestFirst is a heap of items that wait.
+// oldestFirst is a heap of waiting items, ordered by when their next evaluation was requested.
 type oldestFirst []*item
 
 func (h *oldestFirst) lane() Lane {

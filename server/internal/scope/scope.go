@@ -1,6 +1,11 @@
-// Package scope restricts a caller to the services of some tenants. The tenant is the part of a service's name before the first slash.
+// Package scope restricts an API caller to the services of some tenants. A service is one container of a workload. It is named tenant/name,
+// where the tenant is usually a namespace.
 //
-// Revisions are counted across all tenants, so a scoped watch can tell that another tenant's recommendation has changed, but not which.
+// A scope also says in which namespaces and clusters the tenants' workloads may be. That keeps a source, the program that reports
+// workloads, from having somebody else's workload resized.
+//
+// One thing is not hidden: the revision numbers of recommendations are shared by all tenants. A watch can thus tell that some
+// recommendation of another tenant has changed, but not which.
 package scope
 
 import (
@@ -15,7 +20,7 @@ import (
 )
 
 const (
-	// marker stands between a name and the tenants that own it: "source cron (tenants shop,search)".
+	// marker begins the list of tenants that Qualify appends to a name, as in "source cron (tenants shop,search)".
 	marker = " (tenants "
 	// maxOwnerBytes is the longest list of tenants in a name. A longer one is replaced by its fingerprint.
 	maxOwnerBytes = 42
@@ -29,7 +34,8 @@ var ErrDenied = errors.New("the token is not scoped to it")
 // ErrNameTooLong is returned for a name that leaves no room for its tenants.
 var ErrNameTooLong = fmt.Errorf("must be at most %d characters for a token with tenants", maxNameLength)
 
-// namePattern leaves the length to isValidName, as a counted repetition of these classes compiles to megabytes.
+// namePattern matches the name of a tenant or a namespace. isValidName checks the length, because a limit such as {0,252} on these Unicode
+// classes would compile to megabytes.
 var namePattern = regexp.MustCompile(`^[\pL\pN_][\pL\pM\pN_.:@+-]*$`)
 
 func isValidName(name string) bool {
@@ -41,12 +47,12 @@ type Scope struct {
 	prefixes   []string // "tenant/", sorted
 	namespaces []string
 	clusters   []string // as given
-	owner      string
-	id         string
+	owner      string   // the tenants as "shop,search", or "#" and a fingerprint if that is too long
+	id         string   // a fingerprint of the tenants, namespaces and clusters
 }
 
-// New returns the scope of tenants whose workloads are in the given namespaces and clusters; "*" stands for any. Without
-// namespaces, they have the names of the tenants. For the default of clusters, see CheckCluster.
+// New returns the scope of tenants whose workloads are in the given namespaces and clusters; "*" stands for any. If no namespaces are
+// given, each tenant has the namespace of its own name. If no clusters are given, CheckCluster infers the allowed ones.
 func New(tenants, namespaces []string, clusters ...string) (*Scope, error) {
 	if len(tenants) == 0 {
 		return nil, errors.New("namespaces and clusters apply only to a token with tenants")
@@ -55,7 +61,8 @@ func New(tenants, namespaces []string, clusters ...string) (*Scope, error) {
 		namespaces = tenants
 	}
 	tenants, namespaces, clusters = sortedSet(tenants), sortedSet(namespaces), sortedSet(clusters)
-	id := fmt.Sprint(tenants, namespaces) // Resume tokens and forwarded calls carry it from one server to another.
+	// The ID must be the same on every server, because the resume tokens of watches and forwarded calls carry it from one to another.
+	id := fmt.Sprint(tenants, namespaces)
 	if len(clusters) > 0 {
 		id += fmt.Sprint(clusters)
 	}
@@ -171,7 +178,7 @@ func (s *Scope) CheckCluster(cluster, namespace string) error {
 		return nil
 	case len(s.clusters) > 0 && cluster == "":
 		return fmt.Errorf("workload.cluster is missing, which could mean any cluster: %w; give the source a --cluster-name", ErrDenied)
-	case len(s.clusters) > 0:
+	case len(s.clusters) > 0: // The cluster is not among the listed ones, so it is denied below.
 	case cluster == "" || !slices.Contains(s.namespaces, "*") || isTenant(cluster) || isTenant(namespace) || isTenant(cluster+"-"+namespace):
 		return nil
 	}
@@ -203,8 +210,8 @@ func (s *Scope) Seek(after string) (string, bool) {
 	return "", false
 }
 
-// Qualify returns the name under which the caller's component (a source or an agent) or schedule is stored. Callers choose these names
-// freely, so Qualify appends the caller's tenants. Otherwise one tenant could overwrite the entry of another.
+// Qualify returns the name under which the server stores something that the caller has named, such as its agent or a schedule. Callers
+// choose these names freely, so Qualify appends the caller's tenants. Otherwise one tenant could overwrite the entry of another.
 func (s *Scope) Qualify(name string) string {
 	if s == nil || name == "" {
 		return name
@@ -221,7 +228,7 @@ func (s *Scope) CheckName(name string) error {
 }
 
 // Reveal returns a stored name as the caller knows it, and whether the caller may see it. That is so only if the caller has all tenants
-// that Qualify has appended to the name.
+// that Qualify has appended to the name. If the caller has more tenants than those, the suffix stays, to show whose entry it is.
 func (s *Scope) Reveal(stored string) (string, bool) {
 	if s == nil {
 		return stored, true
@@ -238,7 +245,7 @@ func (s *Scope) Reveal(stored string) (string, bool) {
 	return stored, true
 }
 
-// Split undoes Qualify. The owner is empty for the name of an unrestricted caller.
+// Split undoes Qualify. The owner is the appended list of tenants. It is empty for the name of an unrestricted caller.
 func Split(stored string) (name, owner string) {
 	name, rest, _ := strings.CutLast(stored, marker)
 	owner, ok := strings.CutSuffix(rest, ")")

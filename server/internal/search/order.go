@@ -14,13 +14,17 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
+// This file sorts and pages the results of a search for services, each of which is one container of a workload. A service's Attention says
+// why a person should look at it, such as for a crash loop. Lower values are more serious, and 0 means no cause. OpenAttention ignores an
+// OOM kill once the service has been given enough memory.
+
 const (
 	byName      = tidemarkv1.ServiceOrder_SERVICE_ORDER_NAME
 	byAttention = tidemarkv1.ServiceOrder_SERVICE_ORDER_ATTENTION
 	byPriority  = tidemarkv1.ServiceOrder_SERVICE_ORDER_PRIORITY
 	byChange    = tidemarkv1.ServiceOrder_SERVICE_ORDER_CHANGED
 
-	lastAttention = tidemarkv1.Attention_ATTENTION_MISCONFIGURED
+	lastAttention = tidemarkv1.Attention_ATTENTION_MISCONFIGURED // the highest value, which is the least serious
 )
 
 // order sorts the results of a search by a key, the largest first, and then by name. A page token holds the key and the name of the last
@@ -40,7 +44,9 @@ type row struct {
 func (o *order) key(s *summary.Summary) float64 {
 	switch o.by {
 	case byAttention:
-		const step = 1 << 44 // above any Unix time in milliseconds
+		// Sort by the attention, with none last, and then by the time of the latest OOM kill, which OutOfMemory has in milliseconds. One
+		// step of attention outweighs any such time.
+		const step = 1 << 44
 		return float64(s.OutOfMemory - step*int64(cmp.Or(s.OpenAttention(o.now), lastAttention+1)))
 	case tidemarkv1.ServiceOrder_SERVICE_ORDER_CPU:
 		return float64(s.Current.CPUMillis)
@@ -51,7 +57,7 @@ func (o *order) key(s *summary.Summary) float64 {
 	case tidemarkv1.ServiceOrder_SERVICE_ORDER_SAVINGS:
 		return o.prices.Weight(s.Totals().Freed())
 	case byChange:
-		return float64(s.Revision)
+		return float64(s.Revision) // A revision grows with each change of a recommendation.
 	case byPriority:
 		return o.priority(s)
 	default:
@@ -59,12 +65,12 @@ func (o *order) key(s *summary.Summary) float64 {
 	}
 }
 
-// priority returns the key for the order by priority. Services that need attention come first, then those at risk, then those that should
-// grow, and then the rest. Within each of these classes, the largest change comes first.
+// priority returns the key for the order by priority. Services that need attention come first, then those that suffer from too small a
+// size, then others that should grow, and then the rest. Within each of these classes, the change with the highest price comes first.
 func (o *order) priority(s *summary.Summary) float64 {
 	class := o.classOf(s)
 	weight := o.prices.Weight(s.Totals().Changed())
-	return weight/(weight+1000) - float64(class) // The first term is below 1.
+	return weight/(weight+1000) - float64(class) // The fraction grows with the weight but stays below 1, so the class decides first.
 }
 
 func (o *order) classOf(s *summary.Summary) int {
@@ -90,7 +96,8 @@ func (o *order) compare(a, b row) int {
 	return strings.Compare(a.Service, b.Service)
 }
 
-// rowsAfter returns the rows that follow a page token, unsorted.
+// rowsAfter returns the rows that follow a page token, unsorted. sidecars has the services that are shown within the row of their pod's
+// main container, by the name of that row.
 func (o *order) rowsAfter(token string, services []*summary.Summary, sidecars map[string][]*summary.Summary) ([]row, error) {
 	last, ok := o.parseToken(token)
 	if token != "" && !ok {
@@ -124,5 +131,5 @@ func (o *order) parseToken(token string) (last row, ok bool) {
 	}
 	key, err := strconv.ParseFloat(fields[2], 64)
 	last = row{&summary.Summary{Service: fields[3]}, key}
-	return last, err == nil && o.token(last) == token
+	return last, err == nil && o.token(last) == token // The comparison rejects a token from another order.
 }

@@ -1,5 +1,7 @@
-// Package search implements FleetService and AlertService, which search, sort and sum the services of the fleet. It works on snapshots of
-// the state, so it delays no evaluation.
+// Package search implements FleetService and AlertService, which search, sort and sum all services. A service is one container of a
+// workload. It is named tenant/name, where the tenant is usually a namespace.
+//
+// It works on snapshots of the server's in-memory summaries, so it does not delay the workers that compute recommendations.
 package search
 
 import (
@@ -28,7 +30,8 @@ import (
 const (
 	defaultPageSize = 50
 	maxPageSize     = 1000
-	// maxNested keeps a row within 4 MiB, even if each of its containers has all the labels it may have.
+	// maxNested is how many sidecars are shown within the row of their main container. It keeps a row within gRPC's limit of 4 MiB, even if
+	// each container has as many labels as it may.
 	maxNested = 15
 	// timeout ends a search with thousands of patterns, or with a period that ClickHouse is slow to read.
 	timeout = 30 * time.Second
@@ -40,7 +43,7 @@ type Service struct {
 	tidemarkv1.UnsafeAlertServiceServer
 
 	State    *state.State
-	History  savings.History
+	History  savings.History // reads past usage and recommendations from ClickHouse
 	Prices   savings.Prices
 	Currency string // empty without prices
 }
@@ -70,8 +73,9 @@ func (s *Service) SearchServices(ctx context.Context, request *tidemarkv1.Search
 	if err != nil {
 		return nil, err
 	}
-	places, room := pageSize(request.GetPageSize()), page.MaxBytes-proto.Size(response)
-	rows = page.Sorted(rows, int(request.GetSkip()), places+1, order.compare)
+	maxRows, freeBytes := pageSize(request.GetPageSize()), page.MaxBytes-proto.Size(response)
+	// One more row than the page holds shows whether there is a next page.
+	rows = page.Sorted(rows, int(request.GetSkip()), maxRows+1, order.compare)
 
 	response.Total = int32(len(found))
 	for i, row := range rows {
@@ -79,8 +83,9 @@ func (s *Service) SearchServices(ctx context.Context, request *tidemarkv1.Search
 		if err != nil {
 			return nil, err
 		}
-		room -= proto.Size(service)
-		if i == places || i > 0 && room < 0 {
+		freeBytes -= proto.Size(service)
+		isTooLarge := i > 0 && freeBytes < 0 // The first row is always sent, so that paging makes progress.
+		if i == maxRows || isTooLarge {
 			response.NextPageToken = order.token(rows[i-1])
 			break
 		}
@@ -94,7 +99,7 @@ func (s *Service) SearchServices(ctx context.Context, request *tidemarkv1.Search
 
 func pageSize(asked int32) int { return int(min(cmp.Or(asked, defaultPageSize), maxPageSize)) }
 
-// find returns the services in the caller's scope that meet all conditions.
+// find returns the services that meet all conditions, among those that the caller's token may see.
 func (s *Service) find(ctx context.Context, request *tidemarkv1.SearchServicesRequest, now time.Time) ([]*summary.Summary, error) {
 	filter, err := state.NewFilter(request.GetFilter())
 	if err != nil {
@@ -102,6 +107,8 @@ func (s *Service) find(ctx context.Context, request *tidemarkv1.SearchServicesRe
 	}
 	filter.Restrict(scope.FromContext(ctx).Contains)
 	words := strings.Fields(strings.ToLower(request.GetQuery()))
+	// The attention of a service says why a person should look at it. A service is rescued if it has run out of memory, but has been given
+	// enough since. OpenAttention does not count that as a cause.
 	attention := (*summary.Summary).Attention
 	if request.GetDiscountRescued() {
 		attention = (*summary.Summary).OpenAttention
@@ -119,6 +126,7 @@ func (s *Service) find(ctx context.Context, request *tidemarkv1.SearchServicesRe
 	return found, ctx.Err()
 }
 
+// containsAll reports whether each word is part of the name, or is a glob that matches it.
 func containsAll(name string, words []string) bool {
 	return !slices.ContainsFunc(words, func(word string) bool {
 		matchesPattern := strings.ContainsAny(word, nameglob.Wildcards) && nameglob.Match(word, name)
@@ -168,6 +176,7 @@ func (s *Service) toAPI(one *summary.Summary, sidecars []*summary.Summary, now t
 		service.Peak = &tidemarkv1.Size{CpuMillis: one.PeakCPUMillis, MemoryBytes: one.PeakMemoryBytes}
 		service.Used = model.SizeToAPI(one.MeanOfReplica())
 	}
+	// Show the latest OOM kill only if it lies within the 8 days of recommender.Window.
 	if at := time.UnixMilli(one.OutOfMemory); now.Sub(at) < recommender.Window {
 		service.OutOfMemoryTime = timestamppb.New(at)
 	}
@@ -181,7 +190,7 @@ func (s *Service) toAPI(one *summary.Summary, sidecars []*summary.Summary, now t
 	return service, nil
 }
 
-// addPast adds to a page what GetSavings says of its services.
+// addPast adds to each service of a page its peak usage and its savings within a past period.
 func (s *Service) addPast(ctx context.Context, response *tidemarkv1.SearchServicesResponse, period time.Duration) error {
 	var recommendations []*tidemarkv1.Recommendation
 	for _, service := range response.GetServices() {

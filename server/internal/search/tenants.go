@@ -15,7 +15,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// ListTenants sums the services in the caller's scope by tenant.
+// ListTenants sums the requests, usage and savings of the services that the caller may see, for each tenant and for all together (the
+// fleet). A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. The tenants with the
+// most expensive requests come first.
 func (s *Service) ListTenants(ctx context.Context, request *tidemarkv1.ListTenantsRequest) (*tidemarkv1.ListTenantsResponse, error) {
 	allowed, now := scope.FromContext(ctx), time.Now()
 	var fleet sums
@@ -43,14 +45,18 @@ func (s *Service) ListTenants(ctx context.Context, request *tidemarkv1.ListTenan
 	return response, nil
 }
 
-// sums is a TenantSummary in one allocation, as there may be a tenant for each service.
+// sums collects the numbers of a TenantSummary. Unlike that message it needs only one allocation, which matters because there may be as
+// many tenants as services.
 type sums struct {
-	tenant                          string
+	tenant string
+	// These count services. A rescued one has recently run out of memory, and has been given enough since.
 	services, usageUnknown, rescued int32
-	totals                          savings.Totals
-	used, saved, stillReserved      savings.Amount
-	directions                      [tidemarkv1.Direction_DIRECTION_UNCHANGED + 1]int32
-	attention                       [lastAttention + 1]int32
+	totals                          savings.Totals // the current and the recommended requests
+	// saved is what past scale-downs have freed. stillReserved is what they have not freed, because init containers still request it.
+	used, saved, stillReserved savings.Amount
+	// These count services by whether they should grow or shrink, and by why a person should look at them, such as for a crash loop.
+	directions [tidemarkv1.Direction_DIRECTION_UNCHANGED + 1]int32
+	attention  [lastAttention + 1]int32
 }
 
 func (s *sums) add(one *summary.Summary, now time.Time) {
@@ -82,7 +88,7 @@ func (s *sums) toAPI(prices savings.Prices) *tidemarkv1.TenantSummary {
 		tenant.StillReserved = s.stillReserved.ToAPI()
 	}
 	for attention, count := range s.attention {
-		if attention > 0 && count > 0 {
+		if attention > 0 && count > 0 { // Index 0 counts the services that need no attention.
 			tenant.Attention = append(tenant.Attention, &tidemarkv1.AttentionCount{Attention: tidemarkv1.Attention(attention), Services: count})
 		}
 	}

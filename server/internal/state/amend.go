@@ -11,8 +11,11 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Usually a recommendation is saved in ClickHouse before watchers see it. But when a hold begins, the published changes have to be
-// withdrawn at once, also while ClickHouse is down. An amendment is such an edit: it is shown first, and saved later.
+// The state holds the latest recommendation of each service (a container of a workload), and streams changes to watchers, such as the
+// agents that resize pods. Each change has a rising number, its revision.
+//
+// Usually a recommendation is saved in ClickHouse before watchers see it. But when a person puts changes on hold, the published ones have
+// to be withdrawn at once, also while ClickHouse is down. An amendment is such an edit: it is shown first, and saved later.
 //
 // An evaluation that began before an amendment must not overwrite it. So the state has a logical clock, the epoch. An evaluation takes the
 // epoch before it reads anything, and its result is refused if the service was amended at a later epoch.
@@ -20,8 +23,8 @@ import (
 // ErrOutdated says that a service was amended or recreated while it was evaluated. Evaluate it again.
 var ErrOutdated = errors.New("the evaluation is outdated")
 
-// Epoch returns the value for Answer.Epoch, AddAsOf and DeleteAsOf. Call it before reading anything that they depend on. Each call
-// returns a higher value, which tells the state which of two reads began later.
+// Epoch advances the logical clock and returns its value, for Answer.Epoch, AddAsOf and DeleteAsOf. Call it before reading the data that is
+// passed to them. Of two reads, the one with the higher epoch began later.
 func (s *State) Epoch() int64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -29,7 +32,8 @@ func (s *State) Epoch() int64 {
 	return s.epoch
 }
 
-// overtakeWritesLocked makes a write that is under way choose its changes again. s.mu must be held.
+// overtakeWritesLocked records that an amendment has happened. A write to ClickHouse that is under way sees that when it returns, and
+// starts over instead of publishing its changes. s.mu must be held.
 func (s *State) overtakeWritesLocked() {
 	s.epoch++
 	s.amended = s.epoch
@@ -38,12 +42,13 @@ func (s *State) overtakeWritesLocked() {
 // Amend edits recommendations and shows them to watchers at once, without waiting for ClickHouse. It is for withdrawing changes,
 // which must also work during an outage. The next evaluation of each service saves it.
 //
-// Edit reports whether it has changed anything, and must not call the state. Evaluations of the services that are under way fail
+// edit reports whether it has changed anything, and must not call the state. Evaluations of the services that are under way fail
 // with ErrOutdated, so that they cannot undo the edit.
 func (s *State) Amend(services []string, edit func(*tidemarkv1.Recommendation) bool) {
 	if len(services) == 0 {
 		return
 	}
+	// Work in chunks, so that the lock is not held for all services at once.
 	for part := range slices.Chunk(s.outdate(services), chunk) {
 		s.amend(part, edit)
 	}
@@ -77,7 +82,7 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 	head := s.revision
 	for _, service := range services {
 		old := s.records[service]
-		if old == nil || old.deleted || old.pending {
+		if old == nil || old.deleted || old.pending { // A pending service has no published recommendation yet.
 			continue
 		}
 		r, err := decode(old.encoded)
@@ -85,24 +90,29 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 			continue
 		}
 		r.Revision = s.nextRevision()
-		old.scaleDown.follow(r)
+		old.scaleDown.follow(r) // Record how long a withdrawn scale-down still counts against the hourly limit.
 		r.Summary = sentence.Summarize(r)
 		encoded, err := proto.Marshal(r)
 		if err != nil { // impossible: its texts were decoded just now
 			continue
 		}
 		amended := s.replace(model.Change{Recommendation: r, Encoded: encoded})
-		amended.relabelled, amended.amended = old.relabelled, s.epoch+1 // also outdates what was derived from the old record
+		// An edit changes no labels. The epoch is the one that overtakeWritesLocked sets below, so it also outdates an evaluation that has
+		// read the old record since the call of outdate.
+		amended.relabelled, amended.amended = old.relabelled, s.epoch+1
 		s.unsaved[service] = true
 	}
 	if s.revision != head {
-		s.overtakeWritesLocked() // a write that is under way has lower revisions, which watchers would skip
+		// A write that is under way has lower revisions than these amendments, so watchers would skip its changes. Make it start over.
+		s.overtakeWritesLocked()
 		s.notify()
 	}
 }
 
-// reissue gives new revisions to all recommendations that this server has loaded and not changed since. It is for a watcher that has seen
-// revisions from another server which this one did not load. That watcher would ignore recommendations with lower revisions.
+// reissue gives new revisions to all recommendations that this server has loaded at its start and not changed since.
+//
+// A watcher may come from another server that showed it revisions which this server never loaded, such as unsaved amendments. That watcher
+// would ignore this server's recommendations as long as their revisions are lower.
 func (s *State) reissue() {
 	s.reissued.Do(func() {
 		s.Amend(s.Names(), func(r *tidemarkv1.Recommendation) bool {

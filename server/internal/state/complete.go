@@ -13,17 +13,25 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The tables may hold recommendations (answers) in an older data format, which lack fields that the code relies on. This file derives those
-// fields from the reasons and the sizes when such a recommendation is read.
+// ClickHouse may hold recommendations in an older data format, which lack fields that the code relies on. This file derives those fields
+// from the reasons and the sizes when such a recommendation is read.
+//
+// A recommendation has three sizes: the current one, the recommended one, and the target, which an agent is to apply now. Its reasons are
+// coded explanations. The derived fields are:
+//
+//   - modes: whether the policy lets Tidemark change CPU and memory, or only observes them
+//   - withheld: the resources whose recommended change must not be made by hand either
+//   - adjustments: the cause for each resource that the target changes
+//   - causes: for each resource that should change, why, and which obstacle holds it back
 
-// notStartedPrefix begins the messages of some stored reports. It says the same as their field not_started, which those from before data
-// format 21 may lack.
+// notStartedPrefix begins the message of some stored reports, in which an agent says that it has not begun a change. The field not_started
+// says the same, but reports from before data format 21 may lack it.
 const notStartedPrefix = "not started: "
 
-// Complete fills in the fields that a stored answer lacks, so that no other code has to expect their absence. It reports whether any
+// Complete fills in the fields that a recommendation lacks, so that no other code has to expect their absence. It reports whether any
 // were missing. The sizes, the codes of the reasons and the revision stay, so agents have nothing new to apply.
 //
-// Answers that were stored before data format 21 have no modes, policy_disruption, causes and summary. Those from before format 20
+// Recommendations from before data format 21 have no modes, policy_disruption, causes and summary. Those from before format 20
 // also have no adjustments, and those from before format 14 no sizes_replicas and withheld.
 func Complete(r *tidemarkv1.Recommendation) bool {
 	isEvaluated := r.GetRecommended() != nil // If the first evaluation of a service has failed, nothing is known of its policy.
@@ -54,8 +62,8 @@ func Complete(r *tidemarkv1.Recommendation) bool {
 	return true
 }
 
-// removeSelectors rewords the reasons from before data format 25 that quote the name or the selectors of another policy, which may be
-// another tenant's. It reports whether there were any.
+// removeSelectors rewords the reasons from before data format 25 that quote the name or the selectors of another policy. Those may reveal
+// the workloads of other teams to a reader who may see only this one. It reports whether there were any.
 func removeSelectors(r *tidemarkv1.Recommendation) (found bool) {
 	for _, why := range r.GetReasons() {
 		quotesPolicy := strings.HasPrefix(why.GetMessage(), "policy ") || strings.HasPrefix(why.GetMessage(), "it has another policy if ")
@@ -66,8 +74,8 @@ func removeSelectors(r *tidemarkv1.Recommendation) (found bool) {
 	return found
 }
 
-// modesByReasons derives the modes of a recommendation from its reasons. It returns observe-only also for the reason OFF, because that
-// reason does not say which resource is off, and with the mode off new pods would lose their size.
+// modesByReasons derives the modes of a recommendation from its reasons. The reason OFF does not say which resource is off. It yields
+// observe-only, because with the mode off, agents would stop giving new pods the size that the running ones have.
 func modesByReasons(r *tidemarkv1.Recommendation) *tidemarkv1.Modes {
 	mode := tidemarkv1.Mode_MODE_ENFORCE
 	isForbidden := model.HasReason(r, reason.Off) || model.HasReason(r, reason.ObserveOnly)
@@ -77,8 +85,8 @@ func modesByReasons(r *tidemarkv1.Recommendation) *tidemarkv1.Modes {
 	return &tidemarkv1.Modes{Cpu: mode, Memory: mode}
 }
 
-// heldResources returns the resources whose recommended amount is not their target. The policy may forbid those changes, so they must
-// not be exported.
+// heldResources returns the resources for which a change is recommended, but is not the target. The policy may forbid those changes, so
+// they must not be exported to manifests.
 func heldResources(r *tidemarkv1.Recommendation) (keys []string) {
 	recommended, target := model.SizeFromAPI(r.GetRecommended()), model.SizeFromAPI(r.GetTarget())
 	for _, resource := range size.Resources {
@@ -116,6 +124,7 @@ func causesByReasons(r *tidemarkv1.Recommendation) (causes []*tidemarkv1.Cause) 
 			continue
 		}
 		cause := findCause(r, resource, towards)
+		// The obstacle is a reason to wait that is about this resource, or about none in particular.
 		obstacle := findReason(r, func(code string) bool { return reason.IsWait(code) && cmp.Or(reason.Resource(code), key) == key })
 		causes = append(causes, &tidemarkv1.Cause{
 			Resource: key, Reason: clause(r, resource, cause), Obstacle: clause(r, resource, obstacle.GetCode()), Urgent: reason.IsOutOfMemory(cause),
@@ -133,19 +142,21 @@ func findCause(r *tidemarkv1.Recommendation, resource size.Resource, direction i
 	if direction < 0 {
 		need = [...]string{size.CPU: reason.NeedsLessCPU, size.Memory: reason.NeedsLessMemory, size.Replicas: reason.NeedsLessReplicas}[resource]
 	}
+	// Without a reason about the usage, the change may come from a size that the policy prescribes.
 	if !model.HasReason(r, need) && model.HasReason(r, reason.PolicySize) {
 		return reason.PolicySize
 	}
 	return need
 }
 
-// direction compares the amount of a resource in a size with the current one. An amount of 0 is unknown, and changes nothing.
+// direction returns 1 if the size to has more of a resource than the current size, -1 if it has less, and otherwise 0. An amount of 0 in to
+// is unknown, and counts as no change.
 func direction(r *tidemarkv1.Recommendation, resource size.Resource, to *tidemarkv1.Size) int {
 	current := model.SizeFromAPI(r.GetCurrent()).Get(resource)
 	return cmp.Compare(cmp.Or(model.SizeFromAPI(to).Get(resource), current), current)
 }
 
-// findReason returns the weightiest reason whose code meets a condition, or nil.
+// findReason returns the first reason whose code meets a condition, or nil. Reasons are sorted with the most important first.
 func findReason(r *tidemarkv1.Recommendation, meets func(code string) bool) *tidemarkv1.Reason {
 	i := slices.IndexFunc(r.GetReasons(), func(why *tidemarkv1.Reason) bool { return meets(why.GetCode()) })
 	if i < 0 {

@@ -15,6 +15,10 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
+// This file selects services for lists and watches. A service is one container of a workload. It is named tenant/name, where the tenant is
+// usually a namespace. Two kinds of services have a suffix: a sidecar is named after its pod's main container, as in "shop/web:proxy", and
+// the pods of a DaemonSet in one node pool may be a service such as "shop/logs@batch".
+
 // FilterError says which field of a filter is wrong, and how.
 type FilterError struct {
 	Field       string
@@ -26,27 +30,29 @@ func (e *FilterError) Error() string { return e.Field + ": " + e.Description }
 // Filter selects services. The zero value selects all.
 type Filter struct {
 	allowed  func(service string) bool // nil allows all
-	names    map[string]bool           // those without a slash apply to every tenant
+	names    map[string]bool           // nil selects all; a name without a slash applies to every tenant
 	globs    []string
 	selector []requirement
 	states   []tidemarkv1.RecommendationState
-	// shownStates are states as a Sizing shows them. A service matches if it has one of these, or one of states.
+	// shownStates are the states in the summary for people, which a Sizing resource shows in its status. A service matches if it has one of
+	// these, or one of states.
 	shownStates []string
 	minChange   changeShares
 
 	allContainers bool // the name of a service also selects its sidecars
 	nodePools     bool // it also selects its node pools, even in a watch
-	onlyObserves  bool
-	onlyChanges   bool
+	onlyObserves  bool // the watcher applies no changes
+	onlyChanges   bool // the watcher wants no initial snapshot
 }
 
-// changeShares say how much the target and the recommended size differ from the current one, as shares of it.
+// changeShares say how much two sizes differ from the current one, where 0.1 is 10 %: the target, which agents are to apply now, and the
+// recommended size, which may be held back.
 type changeShares struct{ target, recommended float64 }
 
 // requirement is a condition on one label.
 type requirement struct {
 	labels.Requirement
-	alias string // the label's name on services from the Prometheus source
+	alias string // the label's name as kube-state-metrics rewrites it, such as app_kubernetes_io_name
 }
 
 // NewFilter reads a filter of the API.
@@ -91,8 +97,8 @@ func NewFilter(f *tidemarkv1.Filter) (*Filter, error) {
 // Restrict makes the filter ignore the services that are not allowed, as if they did not exist.
 func (f *Filter) Restrict(allowed func(service string) bool) { f.allowed = allowed }
 
-// OnlyObserve says that a watcher with this filter applies nothing. It does not count in State.Watchers, and is also sent a
-// recommendation when an agent has reported on it.
+// OnlyObserve says that a watcher with this filter is no agent, and resizes nothing. It does not count in State.Watchers. It is also sent a
+// recommendation again when an agent reports what it did with it.
 func (f *Filter) OnlyObserve() { f.onlyObserves = true }
 
 // AddNodePools has the name of a DaemonSet also select its node pools.
@@ -112,17 +118,19 @@ func (f *Filter) MatchesName(service string) bool {
 
 // selectsWithPools is like selects, but the name of a DaemonSet may also select its node pools.
 func (f *Filter) selectsWithPools(service string) bool {
-	return f.selects(service) || (f.allContainers || f.nodePools) && strings.Contains(service, "@") && f.selects(model.WithoutPool(service))
+	includesPools := f.allContainers || f.nodePools
+	return f.selects(service) || (includesPools && strings.Contains(service, "@") && f.selects(model.WithoutPool(service)))
 }
 
 func (f *Filter) selects(service string) bool {
 	return f.names == nil || f.hasName(service) || slices.ContainsFunc(f.globs, func(glob string) bool { return nameglob.Match(glob, service) })
 }
 
-// hasName is nameglob.Match for all patterns without wildcards at once.
+// hasName reports whether f.names has the service, with or without its tenant. The result is that of nameglob.Match for each of the names,
+// but takes only two lookups.
 func (f *Filter) hasName(service string) bool {
 	_, name, _ := strings.Cut(service, "/")
-	return f.names[service] || f.names[name] && !strings.Contains(name, "/")
+	return f.names[service] || (f.names[name] && !strings.Contains(name, "/"))
 }
 
 // Matches reports whether the filter selects a service.
@@ -138,6 +146,7 @@ func (f *Filter) Watches(r *tidemarkv1.Recommendation) bool {
 	return f.MatchesName(r.GetService()) && !f.hidesFromWatch(r) && f.matches(r)
 }
 
+// matches is like Matches, but for a decoded recommendation. It does not check f.allowed.
 func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
 	main, _ := model.MainService(r.GetService(), r.GetWorkload())
 	change := changeShares{summary.LargestChange(r), summary.LargestRecommendedChange(r)}
@@ -145,8 +154,9 @@ func (f *Filter) matches(r *tidemarkv1.Recommendation) bool {
 		f.matchesLabels(labels.Set(r.GetLabels()).Lookup)
 }
 
+// matchesValues checks the name and the minimum change. main is the service of the pod's main container.
 func (f *Filter) matchesValues(service, main string, change changeShares) bool {
-	return (f.selectsWithPools(service) || f.allContainers && f.selectsWithPools(main)) &&
+	return (f.selectsWithPools(service) || (f.allContainers && f.selectsWithPools(main))) &&
 		change.target >= f.minChange.target && change.recommended >= f.minChange.recommended
 }
 

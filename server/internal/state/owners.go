@@ -8,6 +8,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
+// A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. Sources report services to
+// the server, and agents resize their workloads.
+//
 // Two services can point at the same Kubernetes workload, for example after the names of services have changed, or when a source of another
 // tenant names it. An agent would then resize that workload for both. This file records which workload each service claims, and decides
 // which of the services owns it.
@@ -15,9 +18,11 @@ import (
 // claim is the workload that agents resize for a service. It is the one that a source has reported, or else the one that the
 // service's name implies.
 type claim struct {
+	// main is the service of the pod's main container, without a node pool: "shop/logs" for "shop/logs:proxy" and for "shop/logs@batch".
+	// Services with the same main share a workload by design.
 	service, main                 string
-	path                          string // namespace/name
-	cluster, kind, container, uid string
+	path                          string // namespace/name of the workload
+	cluster, kind, container, uid string // each is empty if the source has not reported it
 }
 
 // claimOf returns the claim of a service, or nil if the token of its source does not allow that workload. Such a service must not take the
@@ -48,13 +53,13 @@ func (c *claim) competesWith(other *claim) bool {
 	case differ(c.kind, other.kind) && differ(c.uid, other.uid): // They are of different API groups.
 		return false
 	case differ(c.container, other.container) && model.Tenant(c.service) == model.Tenant(other.service):
-		return false
+		return false // One tenant may size two containers of a workload as unrelated services.
 	case c.cluster != "":
 		return c.cluster == other.cluster
 	case other.cluster == "":
 		return !differ(c.uid, other.uid)
-	// Only other names a cluster. c may be in a different cluster that has no name. That is believed if c's service is named after its
-	// workload, as is the default, or if c has another UID, which agents can check.
+	// The claim other names a cluster, and c does not. So c may be in a different cluster that has no name. Assume so, and let both have
+	// their workload, if c's service is named after its workload, as is the default, or if c has another UID, which agents can check.
 	default:
 		return c.path != c.main && (c.uid == "" || c.uid == other.uid)
 	}
@@ -81,15 +86,16 @@ func (s *State) setClaim(r *record, next *claim) {
 
 // Owner returns the other service that a service's workload belongs to, or "" if there is none.
 //
-// A workload belongs to the service that claimed it first, so that no source can take it away or have it put on hold. The order of arrival
-// is lost in a restart. But the stored recommendations of the later services have the reason WORKLOAD_TAKEN, and such a service comes after
-// one without that reason.
+// A workload belongs to the service that claimed it first, so that a later source can neither take it away nor block its changes. The order
+// of arrival is lost in a restart. But the stored recommendation of a service that lost has the reason WORKLOAD_TAKEN, and such a service
+// ranks after one without that reason.
 func (s *State) Owner(service string, w *tidemarkv1.Workload, labels map[string]string) string {
 	own := newClaim(service, w, labels)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isTaken := func(c *claim) bool { return s.records[c.service].summary.HasReason(reason.WorkloadTaken) }
 	claims := s.claims[own.path]
+	// s.claims has the claims of a workload oldest first. position is -1 if this service has none there yet.
 	position := slices.IndexFunc(claims, func(c *claim) bool { return c.service == service && c.cluster == own.cluster })
 	for i, other := range claims {
 		if !own.competesWith(other) {
@@ -99,6 +105,8 @@ func (s *State) Owner(service string, w *tidemarkv1.Workload, labels map[string]
 		if position >= 0 && isTaken(other) != isTaken(claims[position]) {
 			isFirst = !isTaken(other)
 		}
+		// If the conflict is only one way, as when just one claim names a cluster, a service keeps a workload that it already has. It
+		// loses only if its claim is new, it has lost before, or it has not been evaluated yet (pending).
 		if isFirst && (other.competesWith(own) || position < 0 || isTaken(claims[position]) || s.records[service].pending) {
 			return other.service
 		}

@@ -17,8 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// An agent reports what it did with a recommendation: it has applied, deferred or refused the change, or has failed. This file stores such
-// a report with the service's recommendation.
+// An agent resizes the pods of a service, which is one container of a workload. It reports what it did with a recommendation: it has
+// applied, deferred or refused the change, or has failed. This file stores such a report in ClickHouse, as part of the service's
+// recommendation. The report names the revision, or version, of the recommendation that it is about.
 
 // pendingReport is a report that waits for the next write. Until it is saved, its fields saved and err are guarded by State.writing.
 type pendingReport struct {
@@ -29,11 +30,12 @@ type pendingReport struct {
 	err   error // why it cannot be saved
 }
 
-// Report stores what an agent says it did with a recommendation. That makes no new revision, so it is sent only to watchers that observe.
+// Report stores what an agent says it did with a recommendation. The revision stays the same, so the report is not sent to agents, but only
+// to watchers that have asked to observe.
 //
-// Reports that arrive during a write share the next write. Otherwise the answer to an OOM kill would have to wait for one insert for each
-// report. While agents apply changes all the time, the reports of applied changes also wait up to six seconds to share an insert, as
-// nothing depends on them.
+// The state makes one write at a time, and reports that arrive during a write share the next one. Otherwise the recommendation after an OOM
+// kill would have to wait for one insert for each report. While agents apply changes all the time, the reports of applied changes also wait
+// up to six seconds to share an insert, as nothing depends on them.
 func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.ScalingReport) error {
 	own := &pendingReport{service: service, report: report}
 	s.mu.Lock()
@@ -54,18 +56,21 @@ func (s *State) Report(ctx context.Context, service string, report *tidemarkv1.S
 	return own.err
 }
 
+// newReportWriter returns the writer that collects the reports of applied changes into batches. It stops waiting for a while if a batch has
+// fewer than two reports, as waiting has then saved no insert.
 func (s *State) newReportWriter() *gather.Writer[*pendingReport] {
 	const (
-		interval      = 6 * time.Second // Agents give up after ten.
-		promptReports = 20
-		fullReports   = 8 // Agents send twice as many at once.
+		interval      = 6 * time.Second // between batches; agents give up after ten seconds
+		promptReports = 20              // writes that may start without a wait after a quiet time
+		fullReports   = 8               // make a batch that is written at once; agents send up to twice as many in parallel
 	)
 	return &gather.Writer[*pendingReport]{
 		Tick: gather.NewTick(interval, promptReports), Store: s.saveReports, Full: fullReports, Enough: 2, IsOutage: clickhouse.IsOutage,
 	}
 }
 
-// saveReports saves some reports, and with them all others that wait.
+// saveReports saves some reports, and with them all others that wait. s.write calls the first function to choose the changes, possibly more
+// than once, and the second when they are saved.
 func (s *State) saveReports(ctx context.Context, own []*pendingReport) error {
 	var batch []*pendingReport
 	return s.write(ctx, func() ([]storage.Change, error) {
@@ -77,7 +82,7 @@ func (s *State) saveReports(ctx context.Context, own []*pendingReport) error {
 		batch, s.reports = append(batch, s.reports...), nil
 		s.mu.Unlock()
 		for _, pending := range unsaved {
-			if !slices.Contains(batch, pending) { // The write that took it has failed.
+			if !slices.Contains(batch, pending) { // An earlier write has taken it from s.reports, and has failed.
 				batch = append(batch, pending)
 			}
 		}
@@ -89,7 +94,7 @@ func (s *State) saveReports(ctx context.Context, own []*pendingReport) error {
 	})
 }
 
-// reportChanges returns a change for each report. Several about one service build on each other.
+// reportChanges returns a change for each report. If several are about one service, each starts from the result of the one before.
 func (s *State) reportChanges(batch []*pendingReport) (changes []storage.Change) {
 	latest := map[string]*tidemarkv1.Recommendation{}
 	for _, pending := range batch {
@@ -101,8 +106,10 @@ func (s *State) reportChanges(batch []*pendingReport) (changes []storage.Change)
 			r = proto.CloneOf(earlier)
 		}
 		r.ScalingReport = pending.report
-		old.scaleDown.followReport(r)
+		old.scaleDown.followReport(r) // A scale-down that may have been made counts longer against the hourly limit.
 		latest[pending.service] = r
+		// Only the report is new, unless ClickHouse lacks the recommendation itself: the service is not evaluated yet (pending), or has an
+		// unsaved edit.
 		changes = append(changes, storage.Change{Recommendation: r, OnlyReport: !old.pending && !s.isUnsaved(pending.service)})
 	}
 	return changes
@@ -135,7 +142,8 @@ func runsJobAtKilledSize(r *tidemarkv1.Recommendation) bool {
 	return isRunning && model.IsUrgent(r, size.Memory) && hasKilledSize(r)
 }
 
-// isBeingKilled reports whether a replica is killed below the size of its service, or again and again at that size.
+// isBeingKilled reports whether OOM kills go on: either a replica was killed with less memory than the service should have by now, or
+// replicas are killed again and again at the present size.
 func isBeingKilled(r *tidemarkv1.Recommendation) bool {
 	if model.HasReason(r, reason.ChangeNotApplied) {
 		return true
@@ -143,7 +151,7 @@ func isBeingKilled(r *tidemarkv1.Recommendation) bool {
 	return model.HasReason(r, reason.CrashLoop) && hasKilledSize(r)
 }
 
-// hasKilledSize reports whether a replica was killed with at least the memory that the service has.
+// hasKilledSize reports whether a replica was OOM-killed with at least the present memory limit, or the request if there is no limit.
 func hasKilledSize(r *tidemarkv1.Recommendation) bool {
 	capacity := cmp.Or(r.GetCurrentLimits().GetMemoryBytes(), r.GetCurrent().GetMemoryBytes())
 	return r.GetKilledMemoryBytes() >= capacity

@@ -10,9 +10,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The brake (worker.Brake) limits how many services are scaled down within an hour. This file tracks, for each service, whether a
-// scale-down counts against that limit. It counts while it is open, which means that the target is below the current size, and for some
-// time afterwards. The end of that time is stored in the recommendation as brake_end_time.
+// The brake (worker.Brake) limits how many services, which are containers of workloads, are scaled down within an hour. This file tracks,
+// for each service, whether a scale-down counts against that limit.
+//
+// A recommendation has a target, the size that an agent is to apply, and a revision, which is the time of its publication in microseconds.
+// A scale-down is open while the target is below the current size. It counts while it is open, and for some time afterwards. The end of
+// that time is stored in the recommendation as brake_end_time.
 
 // How long a scale-down counts against the brake after it is over.
 const (
@@ -26,14 +29,14 @@ type ScaleDown struct {
 	Open    bool      // the target is below the current size
 	Since   time.Time // since when it has been open at the current size
 	Begun   bool      // an agent may be rolling it out
-	Refused bool
+	Refused bool      // the agent has refused it
 	End     time.Time // it counts against the brake until then, and while it is open
 
-	// awaitsRelease says that only new pods get the smaller size, at the workload's next release. That may take weeks, so the scale-down
-	// counts as if it had been made when the agent first reported this.
+	// awaitsRelease says that the agent gives the smaller size only to new pods, as at the workload's next rollout (release). That may take
+	// weeks, so the scale-down does not count as open, but as if it had been made when the agent first reported this.
 	awaitsRelease   bool
-	current, target size.Size
-	lastOpen        int64 // no later revision was a scale-down
+	current, target size.Size // without the changes that the brake ignores
+	lastOpen        int64     // the newest revision that may have been a scale-down
 }
 
 // ScaleDowns returns the scale-downs that are open, or end after the given time. Deleted services are included.
@@ -93,7 +96,7 @@ func (s *State) AwaitedMemory(service string) int64 {
 	return r.scaleDown.target.MemoryBytes
 }
 
-// next returns the state after a recommendation is shown. A nil ScaleDown stands for none.
+// next returns the state that follows d when the recommendation r is published. A nil ScaleDown stands for none.
 func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown {
 	open := isScaleDown(r) && !deleted
 	if !open && r.GetBrakeEndTime() == nil {
@@ -108,12 +111,16 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 	if r.GetBrakeEndTime() != nil {
 		next.End = r.GetBrakeEndTime().AsTime()
 	}
+	// The same scale-down is still open, and the service has not shrunk meanwhile, so it keeps its start. Lasting leaves out CPU that was
+	// added only temporarily, whose removal is no scale-down.
 	if d != nil && d.Open && open && !d.hasLost(model.SizeWithGroups(model.Lasting(r))) {
 		next.Since, next.Begun = d.Since, d.Begun
 	}
+	// Use the agent's report if it is about this revision's change. A follow-up report is about a size that the service already had.
 	if report := r.GetScalingReport(); open && report.GetRevision() == r.GetRevision() && !report.GetFollowUp() {
 		next.Refused = report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED
-		next.Begun = next.Begun || report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && mayHaveChanged(report)
+		isUnderWay := report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED && mayHaveChanged(report)
+		next.Begun = next.Begun || isUnderWay
 	}
 	next.awaitsRelease = open && (model.AwaitsRelease(r) || d.stillAwaitsRelease(r))
 	return next
@@ -152,6 +159,7 @@ func (d *ScaleDown) follow(r *tidemarkv1.Recommendation) {
 // about a scale-down that has been withdrawn meanwhile.
 func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
 	report := r.GetScalingReport()
+	// A late report is about an older revision that may have been a scale-down.
 	isLate := d != nil && report.GetRevision() < r.GetRevision() && report.GetRevision() <= d.lastOpen
 	beginsToAwait := model.AwaitsRelease(r) && d != nil && !d.awaitsRelease
 	if d.isRecent() && (d.Open || isLate) && (mayHaveChanged(report) || beginsToAwait) {
@@ -159,6 +167,7 @@ func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
 	}
 }
 
+// isRecent reports whether d is open, or has stopped counting less than an hour ago.
 func (d *ScaleDown) isRecent() bool { return d != nil && (d.Open || time.Since(d.End) < afterLoss) }
 
 // hasLost reports whether the service now has less of any resource than when d was published. Replicas count only if the target lowered
@@ -170,12 +179,14 @@ func (d *ScaleDown) hasLost(now size.Size) bool {
 	return d.current.Exceeds(now)
 }
 
+// countFor makes r count against the brake for at least the given time from now.
 func countFor(r *tidemarkv1.Recommendation, length time.Duration) {
 	if end := time.Now().Add(length); end.After(r.GetBrakeEndTime().AsTime()) {
 		r.BrakeEndTime = timestamppb.New(end)
 	}
 }
 
+// mayHaveChanged reports whether the agent may have resized any pod. A failed or deferred change may have been made in part.
 func mayHaveChanged(report *tidemarkv1.ScalingReport) bool {
 	if report.GetFollowUp() {
 		return false

@@ -1,8 +1,12 @@
-// Package state holds the latest recommendation of every known service, and tells watchers of changes. A change is written to ClickHouse
-// before anybody sees it, so a new server can load all that was shown. The one exception is Amend.
+// Package state holds the latest recommendation of every known service, and tells watchers of changes. A service is one container of a
+// workload. Watchers are API clients, such as the agents that resize pods.
 //
-// Two counters order the changes. A revision numbers each published change, and watchers resume from it. The epoch is a logical clock
-// within one process. It tells whether something was read before or after a change; see Epoch.
+// A change is written to ClickHouse before it is shown to anybody, so a new server can load all that was shown. The one exception is an
+// amendment (Amend): it withdraws a change at once, even while ClickHouse is down, and is saved later.
+//
+// Two counters order the changes. A revision numbers each published change, and watchers resume from it. It is the Unix time in
+// microseconds, raised where needed to keep it increasing. The epoch is a logical clock within one process. Callers take it before they
+// read from ClickHouse, so the state can refuse a result that is based on data from before a later change.
 package state
 
 import (
@@ -26,7 +30,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// deletionMemory is how long a deletion is remembered. A resume token is good until a later deletion is forgotten.
+// deletionMemory is how long a deletion is remembered. A watcher that has missed a deletion which is forgotten cannot resume, and gets a
+// new snapshot.
 const deletionMemory = 24 * time.Hour
 
 // ErrNotFound says that no table knows the service.
@@ -42,33 +47,33 @@ type Fence interface {
 
 // State is safe for concurrent use.
 type State struct {
-	// Fence is nil without an election. Set it before the first call.
+	// Fence is nil if the server runs without leader election. Set it before the first call.
 	Fence Fence
 
 	save     func(context.Context, []storage.Change) error
-	writing  chan struct{} // held from the choice of a revision until it is shown, so that no watcher misses one
-	id       string        // tells this process from others in resume tokens
-	reissued sync.Once
-	applied  *gather.Writer[*pendingReport] // the reports of applied changes
+	writing  chan struct{}                  // a lock, held from choosing a revision until it is shown; see write
+	id       string                         // tells this process from others in resume tokens
+	reissued sync.Once                      // the loaded recommendations get new revisions at most once
+	applied  *gather.Writer[*pendingReport] // batches the agents' reports of applied changes
 
 	mu        sync.Mutex // guards all below
 	records   map[string]*record
 	summaries []*summary.Summary  // of the records that are not deleted
-	claims    map[string][]*claim // of those records by path, oldest first
+	claims    map[string][]*claim // which services claim a workload, by its namespace/name, oldest first
 	names     []string            // of the records, sorted; nil when they have changed
 	log       []change            // by revision; only the newest change of a service counts
 	revision  int64               // of the newest change
 	began     int64               // the newest revision when the server began; tells servers apart in resume tokens
 	forgotten int64               // revision of the newest deletion that is no longer remembered
 	compacted time.Time           // when the log was last compacted
-	changed   chan struct{}
-	watchers  int
-	issued    int64 // the newest revision, shown or not
-	epoch     int64 // a logical clock; see Epoch
-	amended   int64 // the epoch of the latest amendment
-	reports   []*pendingReport
-	unsaved   map[string]bool // services whose amendment is not in ClickHouse yet
-	observers []*observer
+	changed   chan struct{}       // closed and replaced at each change, to wake the watchers
+	watchers  int                 // counts those that are not observers
+	issued    int64               // the newest revision, shown or not
+	epoch     int64               // the logical clock
+	amended   int64               // the epoch of the latest amendment
+	reports   []*pendingReport    // the agents' reports that wait to be saved
+	unsaved   map[string]bool     // services whose amendment is not in ClickHouse yet
+	observers []*observer         // watchers that resize nothing, and are also sent the agents' reports
 }
 
 // record is what is known of one service.
@@ -76,19 +81,19 @@ type record struct {
 	encoded    []byte     // a tidemarkv1.Recommendation
 	revision   int64      // of the latest answer or deletion; 0 before the first one
 	relabelled int64      // revision at which its labels changed
-	amended    int64      // answers from an earlier epoch are outdated
+	amended    int64      // epoch of its latest amendment; answers from an earlier epoch are outdated
 	observed   int64      // epoch of the newest read that found the service, or found it gone
-	scaleDown  *ScaleDown // nil if there is no recent one
-	changing   bool       // the target is not the current size
-	// mustSave says that Complete has added adjustments which the tables lack. Without them, the history would take the change for a
-	// person's.
+	scaleDown  *ScaleDown // its latest scale-down, for the hourly limit; nil if there is no recent one
+	changing   bool       // the target, which an agent is to apply, is not the current size
+	// mustSave says that the recommendation was loaded in an old format, and the causes of its changes (adjustments) exist only in memory.
+	// Unless they are saved, the resize that follows would be taken for a person's.
 	mustSave  bool
 	hasReport bool
 	deleted   bool
 	pending   bool      // known, and not evaluated yet: watchers are not told
-	signal    time.Time // arrival of the newest signal that the latest evaluation has seen
+	signal    time.Time // arrival of the newest signal, such as an OOM kill, that an evaluation has seen
 	summary   *summary.Summary
-	claim     *claim // nil if it is deleted
+	claim     *claim // the workload that it is for; nil if it is deleted
 	index     int    // in State.summaries, unless it is deleted
 }
 
@@ -102,7 +107,7 @@ type Answer struct {
 	*tidemarkv1.Recommendation
 	Signal time.Time
 	Epoch  int64          // from State.Epoch
-	Usage  *summary.Usage // nil keeps that of the evaluation before
+	Usage  *summary.Usage // nil keeps the usage from the previous evaluation
 }
 
 // New returns an empty state that saves changes with save.
@@ -115,8 +120,8 @@ func New(save func(context.Context, []storage.Change) error) *State {
 	return s
 }
 
-// Load restores what was saved before. It is called once, before anything else. It completes the answers that lack fields,
-// leaves out damaged records and returns their services.
+// Load restores what was saved before. It is called once, before anything else. It fills in the fields that recommendations in an older
+// format lack. It leaves out damaged records, and returns their services.
 func (s *State) Load(saved []storage.Record) (damaged []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,7 +143,7 @@ func (s *State) Load(saved []storage.Record) (damaged []string) {
 		s.records[old.Service].mustSave = len(r.GetAdjustments()) > storedAdjustments
 	}
 	s.issued, s.began = s.revision, s.revision
-	s.forgotten = min(s.revision, time.Now().Add(-deletionMemory).UnixMicro()) // older ones were not loaded
+	s.forgotten = min(s.revision, time.Now().Add(-deletionMemory).UnixMicro()) // Older deletions were not loaded.
 	return damaged
 }
 
@@ -185,8 +190,9 @@ func (s *State) addLocked(epoch int64, service storage.Service) {
 	s.setClaim(added, claimOf(service.Name, service.Workload, service.Labels))
 }
 
-// Put saves the answers that differ from those before, and shows them to watchers. Saving all of them would write a row for every
-// service in each sweep. For the same reason, explanations are not stored but computed on request.
+// Put saves the answers that differ from the stored recommendations, and shows them to watchers. All services are evaluated regularly, so
+// saving every answer would write a row for each of them every time. For the same reason, explanations are not stored but computed on
+// request. It returns ErrOutdated if a service was amended during its evaluation.
 func (s *State) Put(ctx context.Context, answers []Answer) error {
 	return s.write(ctx, func() ([]storage.Change, error) {
 		var changes []storage.Change
@@ -204,11 +210,15 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			if isStored && sameAnswer(before, answer.Recommendation) {
 				continue
 			}
-			old.scaleDown.follow(answer.Recommendation)
-			answer.Revision = 0                              // watchers may be past that of a failed attempt
-			answer.ScalingReport = before.GetScalingReport() // one may have come while the service was evaluated
+			old.scaleDown.follow(answer.Recommendation) // Set how long the last scale-down counts against the hourly limit.
+			// Have a new revision assigned. An earlier attempt may have set one, which watchers may have passed since.
+			answer.Revision = 0
+			// Keep the agent's latest report, which may have come while the service was evaluated.
+			answer.ScalingReport = before.GetScalingReport()
+			// The tables record, for each resource, when a target ends without having been applied. If they may differ from what is shown,
+			// it is unknown which targets they have, so end them all.
 			ends := endedTargets(before, answer.Recommendation)
-			if s.isUnsaved(answer.GetService()) { // Nobody knows what the failed attempt has stored.
+			if s.isUnsaved(answer.GetService()) {
 				ends = [3]bool{true, true, true}
 			}
 			changes = append(changes, storage.Change{Recommendation: answer.Recommendation, EndsTargets: ends})
@@ -254,10 +264,11 @@ func (s *State) DeleteAsOf(ctx context.Context, epoch int64, services ...string)
 				outdated = err
 				continue
 			}
-			if old.pending { // nobody was told of it
+			if old.pending { // No watcher was told of it, so there is nothing to save.
 				continue
 			}
 			before.Revision = 0
+			// An agent may have made the scale-down already, so it goes on counting against the hourly limit.
 			if isScaleDown(before) {
 				countFor(before, afterLoss)
 			}
@@ -281,8 +292,8 @@ func (s *State) DeleteAsOf(ctx context.Context, epoch int64, services ...string)
 	return cmp.Or(err, outdated)
 }
 
-// write saves the changes that choose returns, and then publishes them. Changes without a revision get a new one. If an amendment overtakes
-// the write, choose is called again. shown, if not nil, is called under s.mu when the changes are published.
+// write saves the changes that choose returns, and then publishes them. Changes without a revision get a new one. If an amendment happens
+// during the write, choose is called again. shown, if not nil, is called under s.mu when the changes are published.
 //
 // Writes run one after the other. Otherwise a watcher that had seen a later revision would miss an earlier one.
 func (s *State) write(ctx context.Context, choose func() ([]storage.Change, error), shown func()) error {
@@ -311,7 +322,7 @@ func (s *State) encodeAndSave(ctx context.Context, changes []storage.Change) (er
 	if len(changes) == 0 {
 		return nil
 	}
-	// A row that is saved after the next leader has loaded the state stays unknown to that one and its watchers.
+	// Only the leader may write. If another server has taken over and loaded the state, it and its watchers would never see this row.
 	if err := s.confirmLead(ctx); err != nil {
 		return err
 	}
@@ -342,7 +353,7 @@ func (s *State) confirmLead(ctx context.Context) error {
 	return s.Fence.Confirm(ctx)
 }
 
-// publish shows saved changes. It returns false if an amendment has overtaken them.
+// publish shows saved changes to watchers. If there has been an amendment since epoch, it shows nothing and returns false.
 func (s *State) publish(changes []storage.Change, epoch int64, shown func()) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -364,9 +375,9 @@ func (s *State) publish(changes []storage.Change, epoch int64, shown func()) boo
 	return true
 }
 
-// nextRevision never goes back, whatever the clock does. s.mu must be held.
+// nextRevision returns a new revision. It is higher than all earlier ones, whatever the clock does. s.mu must be held.
 //
-// A server that may have been replaced still amends recommendations. Those revisions are dated when it was last sure to lead, so that
+// A server that may have lost its leadership still amends recommendations. Those revisions are dated when it was last sure to lead, so that
 // they are lower than the next leader's. Otherwise its watchers would ignore that leader's answers.
 func (s *State) nextRevision() int64 {
 	now := time.Now().UnixMicro()
@@ -379,7 +390,8 @@ func (s *State) nextRevision() int64 {
 
 // notify wakes the watchers. s.mu must be held.
 func (s *State) notify() {
-	// Where services only come and go, the log grows no faster than the records do.
+	// Compact when most entries of the log are obsolete, and at least once an hour. If services are only created and deleted, the log grows
+	// no faster than the records, so the first condition alone would never drop old deletions.
 	if len(s.log) > 2*len(s.records)+1000 || time.Since(s.compacted) > time.Hour {
 		s.compact()
 	}
@@ -431,7 +443,7 @@ func (s *State) replace(c storage.Change) *record {
 	if revision > s.revision {
 		s.log = append(s.log, change{revision, service})
 		s.revision = revision
-	} else { // Only a report keeps the revision.
+	} else { // The change only adds an agent's report. It is not in the log, so the observers are told directly.
 		for _, o := range s.observers {
 			o.reported[service] = true
 		}
@@ -460,6 +472,7 @@ func (s *State) beginDeletion(service string, epoch int64) error {
 	}
 	s.removeSummary(r)
 	delete(s.unsaved, service)
+	// A pending record with a revision was deleted once before. Keep it as a deletion, for watchers that have not heard of that yet.
 	if r.revision > 0 {
 		r.deleted, r.pending = true, false
 	} else {
@@ -568,7 +581,8 @@ func (s *State) HasInPlaceAgent(service string) bool {
 	return r.exists() && r.summary.HasInPlaceAgent
 }
 
-// IsOutgrownBy reports whether a sample of memory calls for a raise of a request that follows the usage.
+// IsOutgrownBy reports whether a sample of memory usage calls for a new evaluation. That is so if the service's memory request is set to
+// track its recent usage, and the sample is above both the request and the usage that was last seen.
 func (s *State) IsOutgrownBy(service string, memoryBytes int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -578,10 +592,11 @@ func (s *State) IsOutgrownBy(service string, memoryBytes int64) bool {
 
 func (r *record) exists() bool { return r != nil && !r.deleted }
 
-// HasSeen reports whether the latest evaluation of a service took into account a signal that arrived at the given time.
+// HasSeen reports whether the latest evaluation of a service took into account a signal, such as an OOM kill, that arrived at the given
+// time.
 //
-// It usually compares that time with the newest signal that the evaluation has seen. If a clock that was ahead has dated that signal, it
-// would hide all real signals until its time has come. The time of the evaluation decides then.
+// It usually compares that time with the newest signal that the evaluation has seen. But a wrong clock may have dated that signal in the
+// future, and all real signals would then count as seen. In that case it compares with the time of the evaluation instead.
 func (s *State) HasSeen(service string, arrival time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,13 +7,14 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
-// This file answers questions about the whole fleet, such as counts and alerts. It uses the summary that the state keeps for each service,
-// so it decodes no recommendation.
+// This file answers questions about all services together, such as counts and alerts. A service is one container of a workload. The state
+// keeps a small summary beside the encoded recommendation of each service, so nothing here has to decode a recommendation.
 
 // Summaries returns a snapshot of all known services, in no order. It holds the lock only to copy a pointer for each, so
 // whatever looks at the whole fleet begins here and delays no evaluation.
 func (s *State) Summaries() []*summary.Summary {
-	snapshot := make([]*summary.Summary, 0, s.Len()) // outside the lock, as it may have to help the garbage collector
+	// Allocate outside the lock, because a large allocation may have to do work for the garbage collector first.
+	snapshot := make([]*summary.Summary, 0, s.Len())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append(snapshot, s.summaries...)
@@ -23,10 +24,11 @@ func (s *State) Summaries() []*summary.Summary {
 func (s *State) addSummary(r *record) {
 	r.index = len(s.summaries)
 	s.summaries = append(s.summaries, r.summary)
-	s.names = nil
+	s.names = nil // The sorted names are rebuilt when they are next needed.
 }
 
-// removeSummary removes the summary of a record from s.summaries, by moving the last one into its position. s.mu must be held.
+// removeSummary removes the summary of a record from s.summaries, by moving the last one into its position. It also drops the record's
+// claim to its Kubernetes workload. s.mu must be held.
 func (s *State) removeSummary(r *record) {
 	last := len(s.summaries) - 1
 	s.summaries[r.index] = s.summaries[last]
@@ -36,20 +38,22 @@ func (s *State) removeSummary(r *record) {
 	s.names = nil
 }
 
-// ForgetRescues keeps the past raises of some services from counting for the alarm about mass raises, as their signals have been discarded.
+// ForgetRescues clears the time of the latest scale-up (Summary.Rescued) of some services. The server raises an alarm if too many services
+// are scaled up within an hour, as after false reports of OOM kills. Once a person has discarded those reports, the scale-ups must no
+// longer count.
 func (s *State) ForgetRescues(services []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, service := range services {
 		if r := s.records[service]; r != nil && !r.deleted {
-			next := *r.summary
+			next := *r.summary // Summaries are shared with readers, so change a copy.
 			next.Rescued = 0
 			r.summary, s.summaries[r.index] = &next, &next
 		}
 	}
 }
 
-// Subset returns a read-only snapshot of some services, for counts and alerts.
+// Subset returns a read-only snapshot of some services. It has only their summaries, so use it only for counts and alerts.
 func (s *State) Subset(contains func(service string) bool) *State {
 	subset := New(nil)
 	subset.summaries = slices.DeleteFunc(s.Summaries(), func(one *summary.Summary) bool { return !contains(one.Service) })
@@ -63,7 +67,7 @@ func (s *State) Len() int {
 	return len(s.summaries)
 }
 
-// Held counts services by what holds them back.
+// Held counts the services whose recommended change is held back, by the code of the reason.
 func (s *State) Held() map[string]int32 {
 	held := map[string]int32{}
 	for _, one := range s.Summaries() {
@@ -74,7 +78,7 @@ func (s *State) Held() map[string]int32 {
 	return held
 }
 
-// FailedChanges counts the services that agents could not change, and returns the first of them and why.
+// FailedChanges counts the services that an agent has tried and failed to resize. It also returns the first of them by name, and its error.
 func (s *State) FailedChanges() (count int, service, failure string) {
 	for _, one := range s.Summaries() {
 		if one.Failure == "" {
@@ -109,7 +113,7 @@ func (s *State) HasLabel(name string) bool {
 // Alert is a reason of a service's latest recommendation that needs a person.
 type Alert struct {
 	Service, Code, Message string
-	// HoldCode and HoldMessage are the reason that keeps a raise from the service, if the alert is about that.
+	// HoldCode and HoldMessage are set if the service is short of CPU or memory, and its scale-up is held back. They say by what.
 	HoldCode, HoldMessage string
 }
 

@@ -11,20 +11,23 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file streams recommendations to watchers, such as agents. The state keeps a log of changes by revision, and each watcher has a
-// cursor in it. A watcher that has caught up gets a resume token, "BEGAN.REVISION". BEGAN is the newest revision at the start of this
-// server, and tells servers apart. With that token, a watcher that reconnects gets only what it has missed, in place of a snapshot.
+// This file streams the recommendations of services (containers of workloads) to watchers, such as the agents that resize pods. Each change
+// has a rising number, its revision. The state keeps a log of changes by revision, and each watcher has a cursor in it.
+//
+// A watcher that has caught up gets a resume token, "BEGAN.REVISION". BEGAN is the newest revision at the start of this server, and tells
+// servers apart. With that token, a watcher that reconnects gets only what it has missed, in place of a snapshot.
 
 const (
 	chunk     = 1000 // how many changes a stream reads at once
 	heartbeat = 10 * time.Second
 
-	// unsavedMark and the ID of the state are appended to a resume token while the state shows amendments that are not in ClickHouse yet.
+	// unsavedMark and the ID of this process are appended to a resume token while watchers have been sent edits that are not in ClickHouse
+	// yet. Another server then knows that the watcher has revisions which it could not load.
 	unsavedMark = ".unsaved."
 )
 
-// Watch sends the answers that match, or what has changed since the token, and then every change. A slow reader gets the
-// newest answer of each service. It returns when sending fails or the context ends.
+// Watch sends all recommendations that match the filter, or with a valid token only those that have changed since. Then it sends every
+// change. A slow reader gets only the newest recommendation of each service. It returns when sending fails or the context ends.
 func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
@@ -82,8 +85,8 @@ func (s *State) follow(
 	}
 }
 
-// observer is a watcher that applies nothing, and is also sent the reports of agents. A report makes no new revision, so the observer's
-// cursor does not find it.
+// observer is a watcher that resizes nothing. It is also sent the reports in which agents say what they did with a recommendation. A report
+// makes no new revision and is not in the log, so the observer has its own list of them.
 type observer struct {
 	reported map[string]bool // the services that it has yet to be sent; guarded by State.mu
 }
@@ -130,7 +133,7 @@ func (s *State) takeReported(o *observer, cursor int64) (records []namedRecord) 
 	for service := range o.reported {
 		r := s.records[service]
 		if r != nil && r.revision > cursor {
-			continue // The watcher may be about to send a copy of this revision from before the report.
+			continue // Keep it for later: the caller may be about to send a copy of this revision that lacks the report.
 		}
 		if r.exists() {
 			records = append(records, namedRecord{record: *r, service: service, isReport: true})
@@ -148,7 +151,7 @@ type namedRecord struct {
 }
 
 // event returns what to send to a watcher for a record: the recommendation if it matches the filter, a removal if the watcher may still
-// have an earlier one that matched, and otherwise nil.
+// have an earlier one that matched, and otherwise nil. The watcher is up to date until the revision known.
 func (r *namedRecord) event(filter *Filter, known int64) (*tidemarkv1.WatchRecommendationsResponse, error) {
 	if !filter.MatchesName(r.service) {
 		return nil, nil
@@ -157,15 +160,18 @@ func (r *namedRecord) event(filter *Filter, known int64) (*tidemarkv1.WatchRecom
 	if err != nil {
 		return nil, fmt.Errorf("recommendation of %s: %w", r.service, err)
 	}
+	// Sidecars and node pools are sent only to watchers that ask for them.
 	if filter.hidesFromWatch(recommendation) {
 		return nil, nil
 	}
-	gone := r.deleted || r.pending
+	gone := r.deleted || r.pending // A pending record here was deleted, has come back, and is not evaluated yet.
 	if !gone && filter.matches(recommendation) {
 		return &tidemarkv1.WatchRecommendationsResponse{
 			Event: &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: recommendation},
 		}, nil
 	}
+	// The state does not remember what it has sent. An earlier version may have matched if the filter looks at values that change, such as
+	// the state, or if the service's labels have changed since.
 	mayHaveMatched := gone || filter.byValue() || r.relabelled > known
 	mayHaveLeftState := r.isReport && len(filter.shownStates) > 0 // A report can change the shown state, and keeps the revision.
 	isNew := r.revision > known || mayHaveLeftState
@@ -177,8 +183,8 @@ func (r *namedRecord) event(filter *Filter, known int64) (*tidemarkv1.WatchRecom
 	}, nil
 }
 
-// after returns the newest record of each service that changed after the cursor, the oldest change first. Changed is closed
-// at the next change.
+// after returns the newest record of up to chunk services that have changed after the cursor, the oldest change first. head is the newest
+// revision, and changed is closed at the next change.
 func (s *State) after(cursor int64) (records []namedRecord, head int64, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -200,7 +206,7 @@ func (s *State) after(cursor int64) (records []namedRecord, head int64, changed 
 // is invalid or too old, or comes from a server that went on after another one had taken over.
 func (s *State) resumePosition(token string) (known int64, resumed bool) {
 	if s.hasSeenUnknownRevisions(token) {
-		s.reissue()
+		s.reissue() // Give the loaded recommendations new revisions, or the watcher would ignore them as older than its own.
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,6 +215,7 @@ func (s *State) resumePosition(token string) (known int64, resumed bool) {
 		return s.revision, false
 	}
 	foreign := began != s.began && revision > s.began
+	// Before s.forgotten, the watcher may have missed a deletion that is no longer in the log.
 	if foreign || revision < s.forgotten || revision > s.revision {
 		return s.revision, false
 	}
@@ -226,7 +233,7 @@ func (s *State) hasSeenUnknownRevisions(token string) bool {
 	return err == nil && began != s.began && revision > s.began
 }
 
-// Watchers returns how many streams there are.
+// Watchers returns how many watchers there are, without the observers.
 func (s *State) Watchers() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

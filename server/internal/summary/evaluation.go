@@ -12,15 +12,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// An evaluation computes the recommended size of a service, which is one container of a workload, from its history. This file summarizes
+// the usage in that history. The usage comes in slots of ten minutes, each with the CPU and memory of a replica, and the number of replicas
+// that have reported them.
+
 const slotsPerDay = int64(24 * time.Hour / recommender.SlotLength)
 
 // Evaluation holds what the latest evaluation of a service saw, such as its mean and peak usage. An evaluation that changes nothing stores
 // no new recommendation, so these values can be newer than the recommendation. They are kept only in memory, and are zero until this server
 // has evaluated the service.
 type Evaluation struct {
-	evaluateTime, dataTime      int64 // Unix time in nanoseconds
+	evaluateTime, dataTime int64 // of the evaluation and of its newest data, as Unix time in nanoseconds
+	// replicaGrowth is the share of replicas that an autoscaler would add at the recommended size.
 	meanReplicas, replicaGrowth float64
-	followedMemory              int64 // the latest usage in bytes, if the request follows it
+	followedMemory              int64 // the latest usage in bytes if the memory request tracks recent usage, or else 0
 	Usage
 }
 
@@ -28,20 +33,21 @@ type Evaluation struct {
 type Usage struct {
 	HasUsage        bool // there is usage of CPU or memory
 	IsSizable       bool // there is a day of usage, so that the service could be scaled down
-	IsAboveRequest  bool // see ServiceSummary.above_request
+	IsAboveRequest  bool // a replica has used more memory than it requests
 	PeakCPUMillis   int32
 	PeakMemoryBytes int64
 	Mean            savings.Amount // of all replicas together
 	LastHour        savings.Amount // the same for the last hour
 	Saved           savings.Amount // by today's replicas, compared with the oldest size in the history
 	StillReserved   savings.Amount // for init containers, and so no part of Saved
-	Kept            []savings.Kept // see savings.KeptBy
-	HasOutgrown     bool           // it has more memory than it had at OutOfMemory
-	OutOfMemory     int64          // Unix time in milliseconds of the latest OOM kill or rejection; 0 without any
-	Rescued         int64          // Unix time in milliseconds of the latest raise that counts for the alarm; 0 without any
+	Kept            []savings.Kept // why unused resources cannot be freed, such as for a past OOM kill
+	HasOutgrown     bool           // it has more memory now than when it last ran out
+	OutOfMemory     int64          // Unix milliseconds of the latest OOM kill, or refusal of work for lack of memory; or 0
+	Rescued         int64          // Unix milliseconds of the latest scale-up that counts for the alarm on mass scale-ups; or 0
 }
 
-// Evaluated returns a copy of the summary after an evaluation. One that has failed has no usage, and keeps the earlier one.
+// Evaluated returns a copy of the summary with the results of an evaluation. If the evaluation has failed, usage is nil, and the earlier
+// usage is kept.
 func (s *Summary) Evaluated(r *tidemarkv1.Recommendation, usage *Usage) *Summary {
 	next := *s
 	next.evaluateTime, next.dataTime = r.GetEvaluateTime().AsTime().UnixNano(), r.GetDataTime().AsTime().UnixNano()
@@ -73,7 +79,8 @@ func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth flo
 	isPool := model.IsPool(labels)
 	for i := range h.Usage {
 		slot, share := &h.Usage[i], 1.0
-		// The service of a DaemonSet's node pool may have inherited this slot from the service for all pods. Count only its own share.
+		// A DaemonSet may have a service for each node pool. Its oldest slots are copied from the whole DaemonSet, and so count the
+		// replicas of all pools. Count only this pool's share.
 		if replicas := int64(max(slot.CPUReplicas, slot.MemoryReplicas)); isPool && replicas > h.Current.Replicas {
 			share = float64(h.Current.Replicas) / float64(replicas)
 		}
@@ -96,10 +103,11 @@ func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth flo
 	}
 	usage.LastHour, usage.IsAboveRequest = lastHour(h), isAboveRequest(h, peakMemory)
 	usage.Saved, usage.StillReserved = freedSinceFirst(h, labels, replicaGrowth)
-	// This DaemonSet also has a service for each node pool, and its pods are counted there.
+	// This service stands for a whole DaemonSet that also has a service for each node pool. Its pods are counted there.
 	if model.IsSplit(labels) {
 		usage.Mean, usage.Saved, usage.StillReserved = savings.Amount{}, savings.Amount{}, savings.Amount{}
 	}
+	// The signals are the times at which the service ran out of memory, oldest first.
 	if len(h.Signals) > 0 {
 		latest := h.Signals[len(h.Signals)-1]
 		usage.OutOfMemory, usage.HasOutgrown = latest.Time.UnixMilli(), cmp.Or(h.Limits.MemoryBytes, h.Current.MemoryBytes) > h.MemoryAt(latest)
@@ -113,11 +121,13 @@ func isAboveRequest(h *recommender.History, peak int64) bool {
 	if request := h.Current.MemoryBytes; request == 0 || peak <= request {
 		return false
 	}
+	// The service has data, runs a known database or runtime, or has a memory setting such as a heap size. Its request has to cover the
+	// peak of the whole history.
 	if h.Pods.Stateful || h.Pods.Engine != "" || len(h.Settings) > 0 {
 		return true
 	}
 	if h.Pods.SlowMemoryResize {
-		return true // No request of a job or of a custom resource follows the day.
+		return true // The same goes for pods whose memory cannot be resized in place, such as those of a job.
 	}
 	return h.MemoryPeak(h.Now.Add(-24*time.Hour)) > h.Current.MemoryBytes
 }
@@ -153,12 +163,13 @@ func freedSinceFirst(h *recommender.History, labels map[string]string, replicaGr
 	}
 	replicas := h.MeanReplicas()
 	totals := savings.NewTotals(first, reserved, replicas)
+	// With the oldest size, there would be fewer replicas.
 	totals.Current.CPUMillis /= 1 + replicaGrowth
 	totals.Current.MemoryBytes /= 1 + replicaGrowth
 	return totals.Saved(), savings.NewTotals(reserved, h.Current, replicas).Saved()
 }
 
-// sleepingSlots returns in how many whole slots a service had no replicas, from its first usage on.
+// sleepingSlots returns in how many whole slots a service was scaled to zero, from its first usage on.
 func sleepingSlots(h *recommender.History) (slots int64) {
 	const length = int64(recommender.SlotLength / time.Second)
 	for i, change := range h.Changes {
@@ -170,7 +181,7 @@ func sleepingSlots(h *recommender.History) (slots int64) {
 			end = h.Changes[i+1].Time
 		}
 		begin := max(change.Time.Unix(), h.Usage[0].Start)
-		slots += max(0, end.Unix()/length-(begin+length-1)/length)
+		slots += max(0, end.Unix()/length-(begin+length-1)/length) // Round the end down and the beginning up.
 	}
 	return slots
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file reads the labels and the namespace of a service directly from the protobuf encoding of its recommendation.
+// The Summary of a service, which is one container of a workload, keeps its recommendation only as encoded protobuf. This file reads the
+// labels and the namespace directly from those bytes.
 
 // The field numbers of Recommendation.labels and workload, of Workload.namespace, and of the entries of any map.
 const (
@@ -19,8 +20,8 @@ const (
 	valueField     = 2
 )
 
-// Label returns the value of a label. It reads the encoded recommendation in place: decoding 100,000 takes about a second, and
-// a second copy of their labels would take more memory than the summaries.
+// Label returns the value of a label. A search calls it for every service, so it reads the encoded recommendation in place. Decoding
+// 100,000 recommendations takes about a second, and a decoded copy of their labels would take more memory than the summaries.
 func (s *Summary) Label(name string) (value string, ok bool) {
 	for rest := s.encoded; len(rest) > 0; {
 		var entry []byte
@@ -33,7 +34,8 @@ func (s *Summary) Label(name string) (value string, ok bool) {
 	return "", false
 }
 
-// Namespace returns the namespace of the service's workload, or else its tenant.
+// Namespace returns the namespace of the service's workload. If none was reported, it returns the part of the service's name before the
+// first slash, which is called the tenant.
 func (s *Summary) Namespace() string {
 	workload, _ := nextField(s.encoded, workloadField)
 	namespace, _ := nextField(workload, namespaceField)

@@ -11,6 +11,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
+// This file exports Prometheus metrics about the fleet, which is all services. A service is one container of a workload. It is named
+// tenant/name, where the tenant is usually a namespace. A service is held if its recommended change has to wait. It needs attention if a
+// person should look at it, as for a crash loop.
+
 var (
 	cpuMetric       = fleetMetric("cpu_cores", "amount", "CPU of all replicas: requested, recommended, and used on average in the last 8 days.")
 	memoryMetric    = fleetMetric("memory_bytes", "amount", "Memory of all replicas: requested, recommended, and used on average in the last 8 days.")
@@ -23,7 +27,8 @@ func fleetMetric(name, label, help string) *prometheus.Desc {
 	return prometheus.NewDesc("tidemark_fleet_"+name, help, []string{label}, nil)
 }
 
-// Collector exports sums over the services that it returns. No label names a service or a tenant, as /metrics needs no token.
+// Collector is a function that returns the summaries of all services, and exports sums over them. No label names a service or a tenant,
+// because anybody can read /metrics without a token.
 type Collector func() []*Summary
 
 // Describe implements prometheus.Collector.
@@ -36,10 +41,11 @@ func (Collector) Describe(descriptions chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c Collector) Collect(metrics chan<- prometheus.Metric) {
 	services, now := c(), time.Now()
-	if len(services) == 0 { // a follower, or a server that is still loading
+	if len(services) == 0 { // This server is not the leader, or is still loading. Zeros would be misleading.
 		return
 	}
 	var requested, recommended, used savings.Amount
+	// The series for the brake, the hourly limit on scale-downs, is exported even while it is 0.
 	states, causes, held := map[int32]float64{}, map[int32]float64{}, map[string]float64{reason.Brake: 0}
 	for _, one := range services {
 		requested = requested.Plus(one.Totals().Current)
@@ -57,7 +63,7 @@ func (c Collector) Collect(metrics chan<- prometheus.Metric) {
 	}
 	byEnum := func(metric *prometheus.Desc, names map[int32]string, prefix string, counts map[int32]float64) {
 		for number, name := range names {
-			if number != 0 {
+			if number != 0 { // 0 is UNSPECIFIED.
 				gauge(metric, strings.ToLower(strings.TrimPrefix(name, prefix)), counts[number])
 			}
 		}

@@ -1,4 +1,9 @@
-// Package summary holds what searches, sums and the status need to know of a service, so that they decode no recommendations.
+// Package summary holds what searches, sums and the status need to know of a service, so that they decode no recommendations. A service is
+// one container of a workload, with all its replicas.
+//
+// A recommendation has three sizes: the current one, the recommended one, and the target, which an agent is to apply to the pods now. The
+// target differs from the recommended size while a change is held back. Coded reasons explain the recommendation, and the service's policy
+// says which changes are allowed.
 package summary
 
 import (
@@ -25,29 +30,30 @@ const outOfMemoryAttention = 24 * time.Hour
 
 // Summary describes one service. Once shared it never changes, so readers need no lock.
 type Summary struct {
-	Service              string
-	State                tidemarkv1.RecommendationState
-	Evictor              string // the node autoscaler that may evict its pods, if its policy lets no agent do that
-	HasGroups            bool
-	HasInPlaceAgent      bool
-	IsPool, IsSplit      bool                  // see model.IsPool and model.IsSplit
+	Service         string
+	State           tidemarkv1.RecommendationState
+	Evictor         string // the node autoscaler that may evict its pods, if its policy lets no agent do that
+	HasGroups       bool   // it is scaled by adding sets of replicas (groups)
+	HasInPlaceAgent bool   // an agent keeps its memory request up to date in place
+	// A DaemonSet may be sized for each node pool. IsPool marks the service of one pool, and IsSplit the service of all its pods.
+	IsPool, IsSplit      bool
 	attention            tidemarkv1.Attention  // apart from OUT_OF_MEMORY, which depends on the time
 	codes                unique.Handle[string] // of the reasons, separated by spaces
 	Alert                *tidemarkv1.Reason    // the reason that needs a person, if any
 	Hold                 *tidemarkv1.Reason    // what holds back the raise that would end the alert, if anything does
 	Failure              string                // why an agent could not apply this revision, if it has tried
-	mainLength           int                   // of the main container's name, which begins that of a sidecar
+	mainLength           int                   // length of the main container's name: "shop/web" in the sidecar "shop/web:proxy"
 	Revision             int64
-	Current, Recommended size.Size // as from savings.Sizes
-	Change               float64   // see LargestChange
-	RecommendedChange    float64   // see LargestRecommendedChange
+	Current, Recommended size.Size // without what is only temporary, such as CPU for a surge of load
+	Change               float64   // the largest relative change from the current size to the target
+	RecommendedChange    float64   // the same, including changes that are held back
 	shownState           unique.Handle[string]
 	policy               unique.Handle[string]
-	isAtRisk             bool    // see model.Risks
-	initFollows          bool    // see savings.InitFollows
-	lacksMemory          bool    // see lacksMemory
-	withheld             [3]bool // see savings.WithheldOf
-	encoded              []byte
+	isAtRisk             bool    // a reason names a shortage or a failure, such as an OOM kill
+	initFollows          bool    // an init container was declared with the same size
+	lacksMemory          bool    // it needs more memory than it has
+	withheld             [3]bool // for CPU, memory and replicas: the change is forbidden, or its data in doubt
+	encoded              []byte  // the recommendation, as protobuf
 	Evaluation
 }
 
@@ -73,12 +79,14 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 		s.attention = tidemarkv1.Attention_ATTENTION_UNSPECIFIED
 		return s
 	}
+	// reason.Alerts lists the codes that need a person, with causes before their consequences.
 	for _, code := range reason.Alerts {
 		if i := slices.Index(codes, code); i >= 0 {
 			s.Alert = proto.CloneOf(reasons[i])
 			break
 		}
 	}
+	// A shortage whose scale-up is held back is an alert too. The first reason says what holds it back, and is added to the message.
 	hasNoWorseAlert := s.Alert == nil || s.Alert.GetCode() == reason.CPUShortage
 	if short := heldShortage(r); short != nil && hasNoWorseAlert {
 		s.Alert, s.Hold = cmp.Or(s.Alert, proto.CloneOf(short)), proto.CloneOf(reasons[0])
@@ -94,7 +102,8 @@ func New(r *tidemarkv1.Recommendation, encoded []byte, latest Evaluation) *Summa
 	return s
 }
 
-// lacksMemory reports whether a service should have more memory now. A raise for a pin or a minimum says nothing about its need.
+// lacksMemory reports whether a service needs more memory than it has. A scale-up does not show that if it only follows a configured
+// minimum, or a size that a person has chosen (a pin).
 func lacksMemory(r *tidemarkv1.Recommendation) bool {
 	isOverride := slices.ContainsFunc(r.GetCauses(), func(cause *tidemarkv1.Cause) bool {
 		return cause.GetResource() == model.ResourceKey(size.Memory) && reason.IsOverride(cause.GetReason().GetCode())
@@ -108,7 +117,7 @@ func unwantedEvictor(r *tidemarkv1.Recommendation) string {
 		return ""
 	}
 	if mode := r.GetModes().GetMemory(); mode == tidemarkv1.Mode_MODE_OFF || mode == tidemarkv1.Mode_MODE_OBSERVE_ONLY {
-		return "" // No other disruption would get it a larger node.
+		return "" // Tidemark does not change its memory, so allowing disruption would not get it a larger node.
 	}
 	return r.GetLabels()[labelname.EvictableBy]
 }
@@ -165,6 +174,7 @@ func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attent
 		return tidemarkv1.Attention_ATTENTION_CRASH_LOOP
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_FAILED:
 		return tidemarkv1.Attention_ATTENTION_FAILED
+	// An agent that only leaves a scale-down to the pods of the next rollout has not failed.
 	case model.IsRejection(outcomeOf(r)) && !model.AwaitsRelease(r), has(reason.ChangeNotApplied), has(reason.ReplicasNotAtSize):
 		return tidemarkv1.Attention_ATTENTION_NOT_APPLIED
 	case r.GetState() == tidemarkv1.RecommendationState_RECOMMENDATION_STATE_LIMITED:
@@ -184,7 +194,8 @@ func LargestChange(r *tidemarkv1.Recommendation) float64 {
 	return max(model.LargestChange(model.SizeWithGroups(r), model.TargetWithGroups(r)), limit)
 }
 
-// LargestRecommendedChange is like LargestChange, but it also counts changes that are held back or provisional.
+// LargestRecommendedChange is like LargestChange, but it also counts the recommended size, and the provisional one. That is an estimate for
+// a service that cannot be scaled down yet, for example because it is too new.
 func LargestRecommendedChange(r *tidemarkv1.Recommendation) float64 {
 	recommended := model.SizeFromAPI(r.GetRecommended())
 	for _, g := range r.GetGroups() {
@@ -221,7 +232,7 @@ func (s *Summary) MeanOfReplica() size.Size {
 // Policy returns the name of the service's policy.
 func (s *Summary) Policy() string { return s.policy.Value() }
 
-// ShownState returns the state as a Sizing has it.
+// ShownState returns the state in the summary for people, which a Sizing resource shows in its status.
 func (s *Summary) ShownState() string { return s.shownState.Value() }
 
 // Attention returns why somebody should look at the service. A crash loop comes first, and then having run out of memory within the last

@@ -1,7 +1,8 @@
-// Package turn makes sure that only one of the servers on the same tables scales services down. That server has the turn. Each server has
-// its own brake, the hourly limit on scale-downs, so two servers together would allow twice as many.
+// Package turn makes sure that only one of the servers on the same tables scales workloads down. That server has the turn. Each server has
+// its own hourly limit on scale-downs, so two servers together would allow twice as many.
 //
-// The servers agree through the ClickHouse table servers, without comparing clocks:
+// The servers agree through the ClickHouse table servers, without comparing clocks. Each row has a revision, which is one above the
+// highest that its writer has seen:
 //
 //   - A server that finds no active row of another writes its own as active, and reads the table again. If there is still no other, it has
 //     the turn. Of two that do this at the same moment, at least one sees the other. That also holds on replicated tables, where each read
@@ -22,12 +23,13 @@ import (
 )
 
 const (
-	// Interval is the least pause between two calls of Take. Vary it, or two servers that have given way to each other may do so again.
+	// Interval is the least pause between two calls of Take. Add jitter: two servers that claim the turn at the same moment both back off,
+	// and with equal pauses they would collide again.
 	Interval = 2 * time.Second
-	// maxQuestions is how often a server is asked in vain before it counts as gone.
+	// maxQuestions is how many questions a rival may leave unanswered before it counts as gone.
 	maxQuestions = 10
-	// Validity is how long after the start of a call of Take no other server can take the turn. It is shorter than the time that
-	// maxQuestions questions take, because a poll may be a few seconds behind the table.
+	// Validity is how long a server that has the turn may rely on it, from the start of a call of Take. No other server can take the turn
+	// within that time. It is shorter than maxQuestions questions take, because the server may notice a question a few seconds late.
 	Validity = 15 * time.Second
 )
 
@@ -41,21 +43,21 @@ type Table interface {
 // Turn is one server's part in the agreement. It is not safe for concurrent use.
 type Turn struct {
 	table Table
-	poll  *clickhouse.Poll
-	self  clickhouse.Server
+	poll  *clickhouse.Poll  // tells whether the table may have changed
+	self  clickhouse.Server // this server's row, as inactive
 
 	revision   uint64 // the highest that has been read or written
-	hasWritten bool
+	hasWritten bool   // a claim or a question of this server has been stored
 	isHeld     bool
 	claims     int
 
 	rival       clickhouse.Server // the newest active row of another server, while this one waits
 	questions   int               // that have been written since that row
-	hasAnswered bool
+	hasAnswered bool              // a newer active row has appeared while this server was asking
 }
 
-// New returns the turn of a server that has just started. The name says where it listens, and the Lease is empty without an election.
-// The poll tells when the table has changed.
+// New returns the turn of a server that has just started. name is the address at which it listens. lease names the Kubernetes Lease of its
+// leader election, and is empty without one. The poll tells when the table has changed.
 func New(table Table, poll *clickhouse.Poll, name, lease string) *Turn {
 	return &Turn{table: table, poll: poll, self: clickhouse.Server{ID: rand.Text(), Name: name, Lease: lease}}
 }
@@ -87,11 +89,12 @@ func (t *Turn) Take(ctx context.Context) error {
 	err := t.negotiate(ctx)
 	if err != nil {
 		t.poll.Retry()
-		t.questions = 0 // The other server may be unable to answer.
+		t.questions = 0 // The rival may be unable to reach ClickHouse too, so its silence proves nothing.
 	}
 	return err
 }
 
+// negotiate reads the table and takes one step: it keeps the turn and answers any question, asks a rival, or claims the turn.
 func (t *Turn) negotiate(ctx context.Context) error {
 	own, rivals, err := t.read(ctx)
 	if err != nil {
@@ -121,6 +124,7 @@ func (t *Turn) mayBeRunning(other clickhouse.Server) bool {
 	if isPredecessor && !t.hasWritten {
 		return false
 	}
+	// Wait if the rival has written a new row, or has not been asked often enough yet.
 	return other.Revision > t.rival.Revision || t.questions < maxQuestions
 }
 

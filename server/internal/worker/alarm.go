@@ -15,12 +15,15 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// The brake limits scale-downs, but nothing limits raises, because a service may need one to survive. A faulty source could therefore raise
-// a whole fleet. This file has the alarm for that case: the status shows a problem when too many services get a raise within an hour,
-// whatever has asked for them.
+// The server limits how many services (containers of workloads) are scaled down within an hour. That limit is the brake. Nothing limits
+// raises, because a service may need one to survive. A faulty source of usage data could therefore raise all services, the whole fleet.
+// This file has the alarm for that case: the status shows a problem when too many services are raised within an hour, whatever the cause.
 
 // raiseTime returns the time at which a decision's raise of CPU or memory counts for the alarm, as Unix time in milliseconds. It returns 0
 // if the decision has no raise that counts.
+//
+// A raise is decided again in each evaluation until it is applied, but should count only from when it first came up. So a raise counts now
+// only if it exceeds the previous recommendation. Otherwise it is dated by its cause, such as the arrival of an OOM kill.
 func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Policy, d *recommender.Decision) (since int64) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if d.Target.Get(r) <= d.Current.Get(r) || isRoutine(p, d, r) {
@@ -30,44 +33,50 @@ func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Po
 		isNew := d.Recommended.Get(r) > model.SizeFromAPI(latest.GetRecommended()).Get(r)
 		// When a fleet is first sized, its usage often shows that many services are too small. That is no fault of a source.
 		wasSized := latest.GetDataTime() != nil && latest.GetState() != tidemarkv1.RecommendationState_RECOMMENDATION_STATE_NO_DATA
+		// The cause EngineSetting is a configured amount of memory, such as a heap size. The signals are OOM kills and similar events.
 		switch a := d.Adjustment(r); {
 		case isNew && (wasSized || a.Cause == reason.EngineSetting):
 			return h.Now.UnixMilli()
 		case a.Cause == reason.KilledForMemory && len(h.Signals) > 0 && h.Now.Sub(h.Signals[len(h.Signals)-1].Time) > recommender.Window:
-			// A new source reports the kills of months at once.
+			// The kill is over 8 days old, and does not count: a new source reports the kills of months at once.
 		// This case and the next use times that are stored, so the alarm outlasts a restart.
 		case a.Urgent:
 			since = max(since, h.SignalArrival.UnixMilli())
 		case a.Cause == reason.EngineSetting:
-			since = max(since, time.UnixMicro(latest.GetRevision()).UnixMilli())
+			since = max(since, time.UnixMicro(latest.GetRevision()).UnixMilli()) // A revision is the time of publication.
 		}
 	}
 	return since
 }
 
-// isRoutine reports whether a raise only follows the load, a pin or a minimum. A whole fleet may get such raises every morning.
+// isRoutine reports whether a raise only follows the load, a size that a person has chosen, or a configured minimum. A whole fleet may get
+// such raises every morning.
 func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) bool {
 	switch {
 	case reason.IsOverride(d.Adjustment(r).Cause):
 		return true
 	case d.Adjustment(r).Temporary:
+		// CPU is added for a while. That is routine unless the request without the temporary part (Lasting) rises too.
 		return p.Traits().FollowsLoad || d.Lasting.Target.RequestMillis <= d.Current.CPUMillis
 	case d.Adjustment(r).Urgent:
 		return false
 	case r == size.CPU:
 		return p.Traits().FollowsLoad
 	default:
+		// The memory request only tracks recent usage, and the limit stays as it is.
 		return p.Traits().RequestWindow > 0 && d.CurrentLimits.Known && d.TargetLimits.MemoryBytes == d.CurrentLimits.MemoryBytes
 	}
 }
 
-// DescribeMassRescues returns a sentence if more than the brake's share of the fleet got a higher target within the last hour. Otherwise it
-// returns one for each tenant where that is so. A faulty source is then more likely than so many services that need more at once. A share
-// of 0 turns the check off.
+// DescribeMassRescues returns a sentence if more than the given share of the fleet was raised within the last hour. Otherwise it returns
+// one for each tenant (usually a namespace) where that is so. A faulty source is then more likely than so many services that need more at
+// once. A share of 0 turns the check off.
 func DescribeMassRescues(share float64, all []*summary.Summary) (sentences []string) {
 	if share == 0 {
 		return nil
 	}
+	// Count as the brake does, with one budget for the fleet, one for each tenant, and one for all small tenants together. A service's
+	// field Rescued has the result of raiseTime.
 	b, rescued := newBudgets(share, all, func(*summary.Summary) bool { return true }), map[string]int{}
 	hourAgo := time.Now().Add(-time.Hour).UnixMilli()
 	for _, service := range all {

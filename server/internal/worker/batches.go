@@ -11,11 +11,11 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// Workers read up to 500 services in one batch. A small or busy ClickHouse may lack the time or the memory for that. This file halves the
-// size of batches when that happens, and lets it grow again later.
+// Workers read the histories of up to 500 services (containers of workloads) in one batch. A small or busy ClickHouse may lack the time or
+// the memory for that. This file halves the size of batches when that happens, and lets it grow again later.
 
 const (
-	// slowRead is the time from which reading a batch makes the later ones smaller.
+	// slowRead is how long the read of a batch may take before later batches are made smaller.
 	slowRead = 15 * time.Second
 	// growAfter is how long batches stay small before twice their size is tried.
 	growAfter = time.Minute
@@ -31,9 +31,9 @@ const (
 // no limit.
 type batchLimit struct {
 	mu      sync.Mutex
-	size    int
-	changed time.Time
-	cause   error
+	size    int       // 0 if there is no limit
+	changed time.Time // when size last changed
+	cause   error     // why size was last halved
 }
 
 // of returns the size of the next batch, given the configured size.
@@ -55,8 +55,9 @@ func (l *batchLimit) halve(size int, cause error) {
 	}
 }
 
-// noteRead adapts the limit to how long reading a batch has taken.
+// noteRead adapts the limit after a batch of size services was read in the time took. most is the configured size of batches.
 func (l *batchLimit) noteRead(size, most int, took time.Duration) {
+	// A batch of at most half the limit is no reason to halve it: the limit may have been lowered since that batch began.
 	if took >= slowRead && size > l.of(most)/2 {
 		l.halve(size, fmt.Errorf("reading %d services took %s", size, took.Round(time.Second)))
 	}
@@ -65,8 +66,8 @@ func (l *batchLimit) noteRead(size, most int, took time.Duration) {
 	if l.size == 0 {
 		return
 	}
-	twice := took * time.Duration(2*l.size) / time.Duration(max(1, size))
-	couldDouble := size >= l.size/2 && twice <= slowRead/2 // A small batch says nothing about a large one.
+	twice := took * time.Duration(2*l.size) / time.Duration(max(1, size)) // the expected time for a batch of twice the limit
+	couldDouble := size >= l.size/2 && twice <= slowRead/2                // A small batch says nothing about a large one.
 	if couldDouble && time.Since(l.changed) >= growAfter {
 		l.size, l.changed = 2*l.size, time.Now()
 	}
@@ -86,6 +87,7 @@ func (w *Worker) Slowness() string {
 	l := &w.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// ErrTooLarge means that the histories took too much of this server's memory, which is not ClickHouse's fault.
 	if l.size == 0 || errors.Is(l.cause, clickhouse.ErrTooLarge) {
 		return ""
 	}
@@ -101,7 +103,8 @@ func (o overload) Error() string {
 	return "ClickHouse answers other queries, but not this one: " + o.cause.Error()
 }
 
-// Is makes an overload transient if ClickHouse as a whole was short of memory. Which queries fail then is a matter of chance.
+// Is makes an overload match queue.ErrTransient, which earns more retries, if ClickHouse as a whole was short of memory. Which queries fail
+// then is a matter of chance.
 func (o overload) Is(target error) bool {
 	return target == queue.ErrTransient && clickhouse.IsShortOfMemory(o.cause)
 }
@@ -112,6 +115,7 @@ func (w *Worker) classifyOverload(ctx context.Context, err error) error {
 	if !clickhouse.IsOverload(err) || ctx.Err() != nil {
 		return err
 	}
+	// ErrTooLarge is this server's own limit on the data that it has received, so it needs no probe.
 	if !errors.Is(err, clickhouse.ErrTooLarge) {
 		ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 		defer cancel()

@@ -15,6 +15,10 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
+// A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. The fleet is all services.
+// The server publishes a target size for each, and an agent applies it to the pods. This file limits how many of those targets may be
+// scale-downs.
+
 const (
 	// startTimeout is how long a scale-down may wait for an agent while others wait for its place in the Brake. After it is withdrawn, it
 	// counts for five more minutes, so the next service gets the place within the hour.
@@ -25,7 +29,8 @@ const (
 	retryDelay = time.Hour
 	// reservationTime is how long a place is kept for a scale-down that is not published yet.
 	reservationTime = 5 * time.Minute
-	// catchUpTime is how long agents and sources need after an outage or a restart to report what happened meanwhile.
+	// catchUpTime is how long agents, and the sources that report sizes, need after an outage or a restart to report what happened
+	// meanwhile.
 	catchUpTime = 3 * time.Minute
 )
 
@@ -46,16 +51,16 @@ type Brake struct {
 	share float64 // of all services; 0 is no limit
 
 	mu       sync.Mutex
-	places   map[string]time.Time // until when each is kept, even if the state shows no scale-down
-	budgets  budgets              // as of the latest review
-	used     map[string]int       // places, by budget
-	waiting  list.List
-	elements map[string]*list.Element // of waiting
-	revoked  map[string]time.Time     // when services had to give up their place
+	places   map[string]time.Time     // the services that have a place, and until when at least
+	budgets  budgets                  // as of the latest review
+	used     map[string]int           // places, by budget
+	waiting  list.List                // the names of the services that wait for a place, oldest first
+	elements map[string]*list.Element // the elements of waiting, by service
+	revoked  map[string]time.Time     // when services lost their place; they may not queue again for retryDelay
 }
 
-// NewBrake returns a brake that lets a share of the fleet be scaled down within an hour; 0 is no limit. Lowered says when services
-// were told to scale down before.
+// NewBrake returns a brake that lets a share of the fleet be scaled down within an hour; 0 is no limit. lowered has the times of the
+// scale-downs that were published before the start. Each keeps a place for an hour from then.
 func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 	b := &Brake{
 		share: share, places: map[string]time.Time{}, used: map[string]int{}, elements: map[string]*list.Element{}, revoked: map[string]time.Time{},
@@ -66,8 +71,9 @@ func NewBrake(share float64, lowered map[string]time.Time) *Brake {
 	return b
 }
 
-// CountOthers gives places to the scale-downs that another server has published. lowered says when it first published each. Agents may have
-// applied them later than that, so each counts as if it had been applied an hour later, or now if that is earlier.
+// CountOthers gives places to the scale-downs that another server has published. lowered says when it first published each. An agent may
+// have applied a scale-down later than that. So each is assumed to be applied an hour after its publication, or now if that is earlier, and
+// keeps its place for an hour from then.
 func (b *Brake) CountOthers(lowered map[string]time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -80,8 +86,9 @@ func (b *Brake) CountOthers(lowered map[string]time.Time) {
 // RestoreBrake fills the brake from the loaded state. It withdraws the scale-downs that do not fit, such as after a restart with
 // a lower --brake.
 func (w *Worker) RestoreBrake() {
-	// Budgets usually count only the services with a day of usage, but that is not stored. So count all that have a recommendation here.
-	// ReviewBrake counts properly, so new places are given out only as the services are evaluated.
+	// Budgets usually count only the services with a day of usage. After a start that is unknown until a service is evaluated, so count all
+	// that have a recommendation, which decides what is withdrawn. ReviewBrake then counts in the usual way, so new places are given out
+	// only as the services are evaluated.
 	budgets := newBudgets(w.Brake.share, w.State.Summaries(), func(s *summary.Summary) bool { return s.Revision > 0 })
 	excess := w.Brake.restore(w.State.ScaleDowns(time.Now().Add(-time.Hour)), w.State.HeldBy(reason.Brake), budgets)
 	w.amend(excess, func(s subject, d *recommender.Decision) { d.Brake(s.policy(w.Policies()), braked) })
@@ -98,7 +105,7 @@ func (w *Worker) ReviewBrake() {
 		return
 	}
 	all := w.State.Summaries()
-	budgets := newBudgets(w.Brake.share, all, func(s *summary.Summary) bool { return s.IsSizable })
+	budgets := newBudgets(w.Brake.share, all, func(s *summary.Summary) bool { return s.IsSizable }) // those with a day of usage
 	scaleDowns, unserved := w.State.ScaleDowns(time.Now()), map[string]bool{}
 	for _, one := range all {
 		if one.HasReason(reason.NoAgent) {
@@ -108,18 +115,19 @@ func (w *Worker) ReviewBrake() {
 	w.Brake.count(scaleDowns, budgets)
 	var changed []string
 	if w.isSoleLeader() {
+		// Admit the services that have an agent first. The unserved ones, which have none, get what is left.
 		changed = w.Brake.admitWaiting(w.State.Has, unserved)
 		changed = append(changed, w.Brake.admitWaiting(w.State.Has, nil)...)
 	}
 	changed = append(changed, w.Brake.review(scaleDowns, unserved)...)
-	slices.Sort(changed) // Neighbours are read faster.
+	slices.Sort(changed) // ClickHouse reads neighbouring names faster.
 	w.Enqueue(queue.Periodic, changed...)
 }
 
 // brake holds a scale-down back unless the service has a place.
 func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Decision) {
 	switch {
-	case w.Brake.share == 0:
+	case w.Brake.share == 0: // There is no limit.
 	case !d.NeedsBrake(), w.onlyAwaitsRelease(service, d):
 		w.Brake.leaveQueue(service)
 	case w.State.IsScalingDown(service) && !w.Brake.isWaiting(service): // it keeps its place, even if there are too many now
@@ -131,8 +139,8 @@ func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Dec
 	}
 }
 
-// onlyAwaitsRelease reports whether a decision takes away no more than the memory that has passed the brake already, and that the agent
-// has left to the service's next release.
+// onlyAwaitsRelease reports whether a decision only repeats a scale-down of memory that has passed the brake already. If less memory needs
+// a restart, the agent may leave it to the workload's next rollout (release). That can take weeks, and needs no place meanwhile.
 func (w *Worker) onlyAwaitsRelease(service string, d *recommender.Decision) bool {
 	awaited := w.State.AwaitedMemory(service)
 	if awaited == 0 || !d.NeedsRestart || d.Target.MemoryBytes < awaited {
@@ -199,7 +207,9 @@ func (b *Brake) keepPlaces() {
 	}
 }
 
-// restore takes over the places and the queue of the previous leader, and returns the open scale-downs that do not fit.
+// restore takes over the places and the queue of the previous leader, and returns the open scale-downs that do not fit. A scale-down is
+// open while the target is below the current size. Those that have begun or still count always keep their place. The others get the
+// remaining places, the oldest first.
 func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string, budgets budgets) (excess []string) {
 	if b.share == 0 {
 		return nil
@@ -293,13 +303,16 @@ func (b *Brake) review(scaleDowns map[string]state.ScaleDown, unserved map[strin
 
 // revokePlaces takes places from the scale-downs for which mustYield is true, the oldest first. It takes only as many as services are
 // waiting for in their budgets. Waiting services that are skipped do not count. b.mu must be held.
+//
+// It first counts the places that each budget lacks. Then it counts the places that were revoked earlier, and will become free anyway. It
+// revokes a further place only while one of that service's budgets lacks more than it expects.
 func (b *Brake) revokePlaces(scaleDowns map[string]state.ScaleDown, mustYield func(string, state.ScaleDown) bool, skipped map[string]bool) (revoked []string) {
 	now := time.Now()
-	stalled := maps.Clone(scaleDowns)
-	maps.DeleteFunc(stalled, func(service string, d state.ScaleDown) bool {
+	candidates := maps.Clone(scaleDowns)
+	maps.DeleteFunc(candidates, func(service string, d state.ScaleDown) bool {
 		return !mustYield(service, d) || !b.revoked[service].IsZero()
 	})
-	if len(stalled) == 0 {
+	if len(candidates) == 0 {
 		return nil
 	}
 	wanted := map[string]int{} // places, by the budget that lacks them
@@ -325,14 +338,14 @@ func (b *Brake) revokePlaces(scaleDowns map[string]state.ScaleDown, mustYield fu
 			expect(service)
 		}
 	}
-	for _, service := range oldestFirst(stalled) {
+	for _, service := range oldestFirst(candidates) {
 		expected := coming
 		if freesSoon(service) {
 			expected = comingSoon
 		}
 		if slices.ContainsFunc(b.budgets.of(service), func(budget string) bool { return wanted[budget] > expected[budget] }) {
 			expect(service)
-			b.revoked[service], b.places[service] = now, now // from here on, the state says how long it counts
+			b.revoked[service], b.places[service] = now, now // From here on, only ScaleDown.End keeps the place.
 			revoked = append(revoked, service)
 		}
 	}

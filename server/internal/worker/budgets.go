@@ -9,6 +9,8 @@ import (
 
 // This file computes the limits of the Brake, which bounds how many services are scaled down within an hour. A budget is such a limit for a
 // set of services, and a place is one service that counts against it. With a share of 5 %, a tenant of 1,000 services has 50 places.
+//
+// A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. The fleet is all services.
 
 // minPlaces is how many services a budget allows within an hour, however few it covers.
 const minPlaces = 10
@@ -16,18 +18,19 @@ const minPlaces = 10
 // The names of the budgets that are no tenant's. No tenant has a slash in its name.
 const (
 	fleetBudget = "/fleet"
-	// smallTenantsBudget covers the tenants whose share comes to fewer than minPlaces. Each of them still has minPlaces. Without a common
-	// budget, many small tenants could use up the places that a large tenant adds to the fleet's budget.
+	// smallTenantsBudget is shared by the tenants whose share comes to fewer than minPlaces. Each of them also has its own budget of
+	// minPlaces. Without the shared budget, a hundred tiny tenants could together take all the places of the fleet, most of which are due
+	// to the services of a large tenant.
 	smallTenantsBudget = "/small"
 )
 
 // budgets limits changes to a share of the services of the fleet, of each tenant, and of the small tenants together.
 type budgets struct {
 	share    float64
-	services map[string]int // by budget
+	services map[string]int // how many services each budget covers; a tenant's budget has the tenant's name
 }
 
-// newBudgets returns the budgets for those of the services that count.
+// newBudgets returns the budgets for the services for which counts returns true.
 func newBudgets(share float64, all []*summary.Summary, counts func(*summary.Summary) bool) budgets {
 	tenants := map[string]int{}
 	for _, service := range all {
@@ -67,10 +70,10 @@ func (b budgets) use(used map[string]int, service string) {
 	}
 }
 
-// short returns the narrowest budget of a service that has fewer unused places than free, if there is one.
-func (b budgets) short(used map[string]int, service string, free int) (budget string, ok bool) {
+// short returns the narrowest budget of a service that has fewer than needed places left, and whether there is one.
+func (b budgets) short(used map[string]int, service string, needed int) (budget string, ok bool) {
 	for _, budget := range b.of(service) {
-		if b.capacity(budget)-used[budget] < free {
+		if b.capacity(budget)-used[budget] < needed {
 			return budget, true
 		}
 	}

@@ -11,10 +11,11 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// addContainers adds to the history of a service the histories of the other containers in its pods, if its autoscaler scales on CPU or
-// memory. Each container is a service of its own, but the autoscaler sees only the sums of a pod, so the recommender needs them all.
+// addContainers adds to the history of a service the histories of the other containers in its pods, if its horizontal autoscaler scales on
+// CPU or memory. Each container is a service of its own, such as "shop/web" and its sidecar "shop/web:proxy". But the autoscaler sees only
+// the sums of a pod, so the recommender needs them all.
 func (w *Worker) addContainers(ctx context.Context, histories map[string]*storage.History) error {
-	others := map[string][]string{} // by service
+	others := map[string][]string{} // by service: the other containers of its pods
 	var names []string
 	for service, h := range histories {
 		if autoscaler := labelname.ReadAutoscaler(h.Labels); !autoscaler.DependsOnSize() {
@@ -27,6 +28,7 @@ func (w *Worker) addContainers(ctx context.Context, histories map[string]*storag
 	if len(names) == 0 {
 		return nil
 	}
+	// Take the histories that are already in this batch, and read only the rest from ClickHouse.
 	found := map[string]*storage.History{}
 	names = slices.DeleteFunc(names, func(name string) bool {
 		if h := histories[name]; h != nil && found[name] == nil {
@@ -43,7 +45,7 @@ func (w *Worker) addContainers(ctx context.Context, histories map[string]*storag
 		maps.Copy(found, read)
 	}
 	for _, h := range found {
-		model.AddFacts(h)
+		model.AddFacts(h) // Fill in the fields that follow from the labels and the workload.
 	}
 	for service, names := range others {
 		for _, name := range names {

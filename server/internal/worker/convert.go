@@ -17,7 +17,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
-// This file converts the recommender's decisions into the messages of the API.
+// This file converts the recommender's decisions into the messages of the API. A decision is about one service, which is a container of a
+// workload. It has a recommended size, and a target, which an agent is to apply to the pods now. The two differ while a change is held
+// back. The fields are documented in the proto files.
 
 var (
 	states = map[recommender.State]tidemarkv1.RecommendationState{
@@ -62,6 +64,8 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 		Causes: sentence.Causes(d), DataTime: model.TimeToAPI(d.DataTime), InPlaceRefuseTime: model.TimeToAPI(h.InPlaceRefused),
 		ManifestMemoryBytes: d.ManifestMemoryBytes, HasInPlaceAgent: h.HasInPlaceAgent && d.ManifestMemoryBytes > 0,
 	}
+	// After an OOM kill, tell the agent the most memory that a raise may have. Central is the policy without the settings of the workload's
+	// team, or nil if there are none. A soft maximum is only a default, and is not sent.
 	if central := cmp.Or(p.Central, p); d.KilledMemoryBytes > 0 && !central.SoftMax[size.Memory] {
 		r.MaxMemoryBytes = central.Max.MemoryBytes
 	}
@@ -71,7 +75,9 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	if boost := d.StartupBoost; boost != (recommender.StartupBoost{}) {
 		r.StartupBoost = &tidemarkv1.StartupBoost{Factor: boost.Factor, CpuMillis: int32(boost.CPUMillis), Duration: durationpb.New(boost.Duration)}
 	}
-	if _, isOptedOut := labelname.FindOptOut(h.Labels); isOptedOut { // New pods get their manifest, while exports go on.
+	// The team has opted the workload out. With the mode off, agents leave new pods at the size in their manifest. The recommended size
+	// stays, for those who export it to manifests.
+	if _, isOptedOut := labelname.FindOptOut(h.Labels); isOptedOut {
 		r.Modes, r.StartupBoost = &tidemarkv1.Modes{Cpu: tidemarkv1.Mode_MODE_OFF, Memory: tidemarkv1.Mode_MODE_OFF}, nil
 	}
 	if earlier := d.EarlierReleases; len(earlier.Names) > 0 {
@@ -89,6 +95,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	if d.Partial != (size.Size{}) {
 		r.Partial, r.PartialLimits = model.SizeToAPI(d.Partial), model.LimitsToAPI(d.PartialLimits)
 	}
+	// These sizes are set if the policy has minimums for certain hours, or a person has chosen a size for a limited time.
 	if overrides := d.Overrides; overrides != (recommender.OverrideSizes{}) {
 		r.Planned = &tidemarkv1.PlannedSizes{
 			Manifest: model.SizeToAPI(overrides.Manifest), ManifestLimits: model.LimitsToAPI(overrides.ManifestLimits),
@@ -98,7 +105,7 @@ func toAPI(service string, h *model.History, p *recommender.Policy, d *recommend
 	return r
 }
 
-// lastChange returns the latest change of a service, or nil.
+// lastChange describes the latest resize of a service, or returns nil.
 func (w *Worker) lastChange(service string, h *model.History) *tidemarkv1.LastChange {
 	return sentence.LastChange(&h.History, func() *tidemarkv1.Recommendation {
 		published, _ := w.State.Get(service) // It is nil for a new service.
@@ -116,8 +123,10 @@ func (w *Worker) summarizePreview(preview *tidemarkv1.Recommendation) {
 	preview.Summary = sentence.Summarize(reported)
 }
 
-// restrictAPI holds back changes of a published recommendation, and reports whether that has changed it. Holds are written for a
-// recommender.Decision, so it rebuilds as much of one as they need, calls restrict, and copies the result back.
+// restrictAPI holds back changes of a recommendation that is already published, and reports whether that has changed it.
+//
+// The functions that hold changes back, such as restrict, work on a recommender.Decision, but only the API message is stored. So
+// restrictAPI rebuilds as much of the decision as they need, calls restrict, and copies the result back.
 func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommender.Decision)) bool {
 	d := recommender.Decision{
 		Current: model.SizeFromAPI(r.GetCurrent()), CurrentLimits: model.LimitsFromAPI(r.GetCurrentLimits()),
@@ -139,7 +148,8 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 		d.Groups = append(d.Groups, recommender.Group{Current: model.SizeFromAPI(g.GetCurrent()), Target: model.SizeFromAPI(g.GetTarget())})
 	}
 	restrict(subject{r.GetService(), r.GetWorkload(), r.GetLabels()}, &d)
-	if len(d.Reasons) == len(r.GetReasons()) && d.Withheld == withheld { // Every restriction of the target gives a reason.
+	// Whatever restricts the target also adds a reason. So nothing has changed if there is no new reason, and no newly withheld resource.
+	if len(d.Reasons) == len(r.GetReasons()) && d.Withheld == withheld {
 		return false
 	}
 	r.Withheld, r.Adjustments, r.LastingCpu = withheldToAPI(d.Withheld), model.AdjustmentsToAPI(&d), model.LastingToAPI(d.Lasting)
@@ -153,13 +163,15 @@ func restrictAPI(r *tidemarkv1.Recommendation, restrict func(subject, *recommend
 			cause.Obstacle = sentence.Clause(resource, obstacle)
 		}
 	}
-	if d.Disruption == recommender.DisruptionNone { // Only temporary CPU is left.
+	// restrict sets this if the only change left is temporary CPU, for which no pod may be restarted.
+	if d.Disruption == recommender.DisruptionNone {
 		r.Disruption = disruptions[d.Disruption]
 	}
 	r.State = cmp.Or(states[d.State], r.GetState())
 	return true
 }
 
+// withheldToAPI names the resources whose recommended change should not be made by hand either.
 func withheldToAPI(withheld [3]bool) (keys []string) {
 	for _, resource := range size.Resources {
 		if withheld[resource] {
@@ -169,6 +181,7 @@ func withheldToAPI(withheld [3]bool) (keys []string) {
 	return keys
 }
 
+// floorsToAPI converts the lower bounds of a size, such as the memory that a past OOM kill calls for.
 func floorsToAPI(floors []recommender.Floor) []*tidemarkv1.Floor {
 	converted := make([]*tidemarkv1.Floor, len(floors))
 	for i, floor := range floors {

@@ -22,6 +22,10 @@ import (
 // The recommender decides from a service's history and policy alone. This file holds its decisions back for causes that only the server
 // knows, such as a hold by a label or by the policy file, a policy that is uncertain, or two services that claim the same workload. The
 // methods named Enforce apply a new hold to recommendations that are already published, without waiting for their next evaluation.
+//
+// A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. A decision has a recommended
+// size, and a target, which an agent applies to the pods. To hold a change back is to take it out of the target, and to add a reason that
+// says why.
 
 // HoldUntilLabel is the label that freezes a service until a day, such as "2026-12-24".
 const HoldUntilLabel = "tidemark.dev/hold-until"
@@ -37,8 +41,8 @@ func (s subject) policy(policies *policy.Set) *recommender.Policy {
 	return evaluation.PolicyFor(policies, s.name, s.workload, s.labels)
 }
 
-// BlockScaleDowns holds every scale-down back for a reason, until it is called with an empty one. It reports whether that is a
-// change. Call EnforceHolds afterwards.
+// BlockScaleDowns holds every scale-down back for a reason, until it is called with an empty one. It reports whether that is a change. Call
+// EnforceHolds afterwards. The server uses it when it has lost data, or when another server may be scaling down too.
 func (w *Worker) BlockScaleDowns(why recommender.Reason) (changed bool) {
 	before := w.blocker()
 	w.blocked.Store(&why)
@@ -78,12 +82,14 @@ func (w *Worker) EnforceHoldLabels(services []storage.Service) {
 	})
 }
 
-// EnforceRefusal withdraws the published scale-down of a service for which Refusal has just begun to return a reason.
+// EnforceRefusal withdraws the published scale-down of a service after the server has refused a size that was reported for it. The service
+// may have another size by now. w.Refusal must already return the reason.
 func (w *Worker) EnforceRefusal(service string) {
 	w.amend([]string{service}, func(s subject, d *recommender.Decision) { w.hold(s, w.Policies(), d) })
 }
 
-// EnforceUnconfirmed withdraws the published changes of services for which IsUnconfirmed has just begun to return true.
+// EnforceUnconfirmed withdraws the published changes of services whose newest size the tables may lack, as after a restore from a backup.
+// w.IsUnconfirmed must already return true for them.
 func (w *Worker) EnforceUnconfirmed(services []string) { w.amend(services, holdUnconfirmed) }
 
 func holdUnconfirmed(_ subject, d *recommender.Decision) {
@@ -92,7 +98,9 @@ func holdUnconfirmed(_ subject, d *recommender.Decision) {
 		Message: "nothing is changed until a source confirms the present size, as the tables were restored or their replica is behind",
 	}
 	d.Hold(why)
-	addReason(d, why) // Agents then repair no resize either, and the next server goes on with the hold.
+	// Add the reason even if no change was held back. It keeps agents from repairing earlier resizes, and tells the next server to go on
+	// with the hold.
+	addReason(d, why)
 }
 
 // amend restricts published recommendations in the same way as fresh decisions.
@@ -105,7 +113,7 @@ func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) 
 	reasons := labelHold(s.labels)
 	day, _ := findHoldDay(s.labels)
 	end, _ := time.Parse(time.DateOnly, day) // It is zero unless the label is a date.
-	if policies.Hold || len(reasons) > 1 {   // These holds last until somebody ends or corrects them.
+	if policies.Hold || len(reasons) > 1 {   // Two reasons mean an invalid label. Neither hold has a known end.
 		end = time.Time{}
 	}
 	if policies.Hold {
@@ -125,11 +133,12 @@ func (w *Worker) hold(s subject, policies *policy.Set, d *recommender.Decision) 
 	}
 	if why := w.Refusal(s.name); why.Code != "" {
 		d.HoldScaleDown(s.policy(policies), why)
-		addReason(d, why) // The next server learns of the refusal from it.
+		addReason(d, why) // After a restart, the refusal is restored from this stored reason.
 	}
 }
 
-// labelHold returns why labels hold a service, if they do. A hold that cannot be read lasts until it is corrected.
+// labelHold returns why labels hold a service, if they do. A valid label gives one reason. A label that is misspelled or has no date gives
+// two, and holds the service until it is corrected.
 func labelHold(labels map[string]string) []recommender.Reason {
 	invalid := func(format string, args ...any) []recommender.Reason {
 		return []recommender.Reason{
@@ -138,6 +147,7 @@ func labelHold(labels map[string]string) []recommender.Reason {
 		}
 	}
 	for name := range labels {
+		// Catch misspellings such as tidemark.dev/hold. Restore undoes Prometheus' rewriting of label names to tidemark_dev_hold.
 		if name != HoldUntilLabel && strings.HasPrefix(labelname.Restore(strings.ToLower(name)), "tidemark.dev/hold") {
 			return invalid("the label %.80q is unknown: write %s", name, HoldUntilLabel)
 		}
@@ -174,14 +184,16 @@ func findHoldDay(labels map[string]string) (day, place string) {
 	return day, place
 }
 
-// checkPolicy fails if the service may be meant to have another policy.
+// checkPolicy fails if the service's policy is uncertain, as when a policy selects by a label that could not be read.
 func (s subject) checkPolicy(policies *policy.Set) error {
 	return evaluation.CheckPolicy(policies, s.name, s.workload, s.labels)
 }
 
-// policyForPins is for a pinned service whose policy is uncertain only because the settings of its team cannot be read. A team's settings
-// never limit a pin, so they must not hold it back either. The returned policy treats those settings as invalid, which lets the pin pass
-// and holds all other scale-downs. For any other service it returns nil.
+// policyForPins returns the policy for a special case, and otherwise nil. The service has a pin, which is a size that a person has chosen,
+// and its policy is uncertain only because the annotations with its team's settings cannot be read.
+//
+// An uncertain policy normally holds all changes. But a team's settings never limit a pin, so they must not hold it back either. The
+// returned policy treats those settings as invalid, which lets the pin pass and holds all other scale-downs.
 func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *recommender.Policy {
 	isInForce := func(pin recommender.Pin) bool {
 		return !pin.Start.After(h.Now) && (pin.End.IsZero() || pin.End.After(h.Now))
@@ -189,6 +201,7 @@ func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *re
 	if !slices.ContainsFunc(h.Pins, isInForce) {
 		return nil
 	}
+	// Check twice: as it is, and without the label that marks the annotations as unreadable. Only the first check may fail.
 	unread := s.checkPolicy(policies)
 	s.labels = maps.Clone(s.labels)
 	delete(s.labels, labelname.AnnotationsMissing)
@@ -197,16 +210,16 @@ func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *re
 	}
 	known := s.policy(policies)
 	p := *known
-	p.Central = cmp.Or(known.Central, known)
+	p.Central = cmp.Or(known.Central, known) // Central is the policy without the team's settings, which bounds the pin.
 	p.Remarks = append(slices.Clip(p.Remarks), recommender.Reason{Code: reason.PolicyUncertain, Message: policy.PublicMessage(unread)})
 	return &p
 }
 
-// holdUncertain holds all changes but a rescue, which is an urgent raise, if the service may be meant to have another policy. It does not
-// if the decision already has the reason POLICY_UNCERTAIN from policyForPins.
+// holdUncertain holds changes back if the service may be meant to have another policy. An urgent raise (a rescue), as after an OOM kill,
+// still passes. Nothing more is held if policyForPins has handled the case, and added the reason POLICY_UNCERTAIN.
 func holdUncertain(s subject, policies *policy.Set, d *recommender.Decision) {
-	isAllowedFor := slices.ContainsFunc(d.Reasons, func(why recommender.Reason) bool { return why.Code == reason.PolicyUncertain })
-	if err := s.checkPolicy(policies); err != nil && !isAllowedFor {
+	isHandled := slices.ContainsFunc(d.Reasons, func(why recommender.Reason) bool { return why.Code == reason.PolicyUncertain })
+	if err := s.checkPolicy(policies); err != nil && !isHandled {
 		why := recommender.Reason{Code: reason.PolicyUncertain, Message: policy.PublicMessage(err)}
 		if d.IsRescue() {
 			d.HoldScaleDown(s.policy(policies), why)
@@ -227,8 +240,8 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 	if !d.IsUrgent() || !d.Current.Exceeds(d.Target) {
 		return
 	}
-	latest, _ := w.State.Get(service) // nil if it is new
-	isSeparate := model.HasReason(latest, reason.RescueFirst)
+	latest, _ := w.State.Get(service)                         // nil if it is new
+	isSeparate := model.HasReason(latest, reason.RescueFirst) // It is held back already, and stays so until the raise is made.
 	if isSeparate || model.IsObjection(latest.GetScalingReport()) {
 		d.HoldScaleDown(p, recommender.Reason{
 			Code:    reason.RescueFirst,
@@ -240,6 +253,7 @@ func (w *Worker) rescueFirst(service string, p *recommender.Policy, d *recommend
 // holdCollision keeps a service as it is while several workloads map to it, or its workload belongs to another service.
 func (w *Worker) holdCollision(service string, h *storage.History, d *recommender.Decision) {
 	var owner string
+	// A service whose reporter has no right to the workload is hidden from agents anyway, and competes with nobody.
 	if h.Labels[model.LabelOutOfScope] == "" {
 		owner = w.State.Owner(service, h.Workload, h.Labels)
 	}
@@ -254,6 +268,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 				": delete the service that is outdated, or give each cluster a --cluster-name"},
 			{Code: reason.WorkloadTaken, Message: "agents ignore it"},
 		}
+	// Conflict describes the workloads or pods that were reported under the same service name.
 	case h.Conflict != "" && h.Labels[labelname.PodsDiffer] != "":
 		d.Reasons = []recommender.Reason{
 			{Code: reason.NameCollision, Message: h.Conflict + ", so no size fits them all: size them yourself, or give them the same memory"},
@@ -265,6 +280,7 @@ func (w *Worker) holdCollision(service string, h *storage.History, d *recommende
 	default:
 		return
 	}
+	// The data may be another workload's, so drop the recommended size and all that derives from it, and not only the target.
 	d.Recommended, d.RecommendedLimits = d.Current, d.CurrentLimits
 	d.Target, d.TargetLimits = d.Current, d.CurrentLimits
 	d.Lasting.Recommended, d.Lasting.Target, d.StartupBoost = d.Lasting.Current, d.Lasting.Current, recommender.StartupBoost{}

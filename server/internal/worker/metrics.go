@@ -10,16 +10,16 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
-// Metrics counts evaluations.
+// Metrics counts evaluations, each of which computes the recommended size of one container of a workload.
 type Metrics struct {
 	evaluations *prometheus.CounterVec
-	signals     prometheus.Histogram
+	signals     prometheus.Histogram // how long it takes to answer a signal, such as an OOM kill
 
 	mu      sync.Mutex
-	seconds [rateWindow]second // a ring of the last minute
+	seconds [rateWindow]second // a ring of the last minute, indexed by Unix time modulo its length
 }
 
-const rateWindow = 60
+const rateWindow = 60 // seconds
 
 // second is how many evaluations ended in one second.
 type second struct{ unix, evaluations int64 }
@@ -36,6 +36,7 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 			Buckets: []float64{0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60},
 		}),
 	}
+	// Export both series from the start, at 0.
 	m.evaluations.WithLabelValues("succeeded")
 	m.evaluations.WithLabelValues("failed")
 	return m
@@ -68,7 +69,7 @@ func (m *Metrics) finished(evaluation *queue.Evaluation, err error) {
 		return
 	}
 	m.evaluations.WithLabelValues("succeeded").Inc()
-	if !evaluation.Signal.IsZero() {
+	if !evaluation.Signal.IsZero() { // It is the time at which a signal asked for this evaluation.
 		m.signals.Observe(time.Since(evaluation.Signal).Seconds())
 	}
 }

@@ -15,14 +15,15 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// A service that the tables no longer have is deleted. But the tables may also have lost their rows, as on a ClickHouse replica that has
-// never replicated. This file tells the two apart: if most of the fleet has vanished at once, the tables are at fault.
+// A service is one container of a workload. If the ClickHouse tables no longer have a service, the server deletes its recommendation. But
+// the tables may also have lost their rows, as on a ClickHouse replica that has never replicated. This file tells the two apart: if most of
+// the fleet, which is all services, has vanished at once, the tables are at fault.
 
 const (
 	// fleetSample is how many services are read to tell whether most of the fleet is missing.
 	fleetSample = 100
-	// lossTime is how long the fleet counts as lost once that was found. Sources soon write some of the services again, so a new sample
-	// would look healthy, and the services that are still missing would be deleted.
+	// lossTime is how long the fleet counts as lost once that was found. The programs that report usage soon write some of the services
+	// again. A new sample would then look healthy, and the services that are still missing would be deleted.
 	lossTime = time.Hour
 )
 
@@ -32,8 +33,11 @@ var rowsMissing = recommender.Reason{
 		"run `tidemark schema check` on each replica, restore a backup, or use `tidemark delete`",
 }
 
-// removeGone deletes services that are gone. If most of the fleet has vanished at once, it keeps them and only withdraws their targets,
-// because agents would take a deletion for the end of the service.
+// removeGone deletes services that are gone. If most of the fleet has vanished at once, it keeps them and only withdraws their pending
+// changes, because the agents that resize pods would take a deletion for the end of the service.
+//
+// epoch is the state's logical clock from before the histories were read. It protects a service that has come back since. Services that
+// cannot be deleted are added to failures.
 func (w *Worker) removeGone(ctx context.Context, gone []string, histories map[string]*storage.History, epoch int64, failures map[string]error) error {
 	var vanished []*tidemarkv1.Recommendation
 	for _, service := range gone {
@@ -41,6 +45,7 @@ func (w *Worker) removeGone(ctx context.Context, gone []string, histories map[st
 			vanished = append(vanished, latest)
 		}
 	}
+	// A service that already has the reason RowsMissing stays. For any other, it depends on the rest of the fleet.
 	isNew := func(r *tidemarkv1.Recommendation) bool { return !model.HasReason(r, reason.RowsMissing) }
 	if slices.ContainsFunc(vanished, isNew) {
 		isLost, err := w.isFleetLost(ctx)
@@ -74,15 +79,17 @@ func (w *Worker) published(service string) *tidemarkv1.Recommendation {
 	return latest
 }
 
-// hasVanished reports whether the tables lack the sizes or all the usage of a service that nobody has deleted, and that has not been
-// idle for long.
+// hasVanished reports whether the rows of a service are missing without an explanation: it has no sizes at all, or it still exists but has
+// suddenly no usage. A service that was deleted properly has a last size without replicas.
 func hasVanished(latest *tidemarkv1.Recommendation, h *storage.History) bool {
+	// A service that has had no usage for forgetAfter, a week, is simply forgotten. But if its last recommendation saw data within six
+	// days, the tables should still have that usage.
 	hadUsage := time.Since(latest.GetDataTime().AsTime()) < forgetAfter-24*time.Hour || model.HasReason(latest, reason.RowsMissing)
-	return h == nil || len(h.Changes) == 0 || h.Exists() && len(h.Usage) == 0 && hadUsage
+	return h == nil || len(h.Changes) == 0 || (h.Exists() && len(h.Usage) == 0 && hadUsage)
 }
 
-// isFleetLost reports whether more than half of an even sample of the fleet has vanished, now or within the lossTime. When it
-// finds that, it has all services evaluated.
+// isFleetLost reports whether more than half of an evenly spaced sample of the fleet has vanished, now or within the last lossTime. When it
+// finds such a loss, it enqueues all services, so that their pending changes are withdrawn soon.
 func (w *Worker) isFleetLost(ctx context.Context) (bool, error) {
 	if lost := w.lost.Load(); lost != nil && time.Since(*lost) < lossTime {
 		return true, nil

@@ -16,16 +16,22 @@ import (
 
 // This file applies overrides to decisions and to published recommendations. An override is what a person has set for a time: a hold, which
 // stops all changes of a service, or a pin, which gives it a chosen size.
+//
+// A service is one container of a workload, with all its replicas. A decision is the result of evaluating it, and is published as a
+// recommendation, which agents apply to the pods.
 
-// holdForOverrides applies the holds of people.
+// holdForOverrides applies the holds of people. A hold of a pod's main container also covers its sidecars, and a hold of a DaemonSet, such
+// as "shop/logs", covers the services of its node pools, such as "shop/logs@batch".
 func holdForOverrides(s subject, p *recommender.Policy, overrides *override.Set, d *recommender.Decision) {
 	for _, service := range slices.Compact([]string{s.name, model.WholeService(s.name, s.labels)}) {
 		main, _ := model.MainService(service, s.workload)
 		if why, end := overrides.Hold(service, main, time.Now()); why.Code != "" {
 			d.HoldUntil(why, end)
+			// Add the reason even if no change was held back, as it also keeps agents from repairing earlier resizes.
 			addReason(d, why)
 		}
 	}
+	// The table of overrides cannot be read, so the service may have a hold or a pin that the server does not know.
 	if overrides.IsIncomplete() {
 		d.HoldScaleDown(p, recommender.Reason{
 			Code: reason.OverridesUnknown, Message: "scale-down blocked: the server cannot read the holds and pins; see tidemark status",
@@ -38,6 +44,7 @@ func holdForOverrides(s subject, p *recommender.Policy, overrides *override.Set,
 func (w *Worker) EnforceOverrides(services []string) {
 	overrides, policies, now := w.Overrides.Set(), w.Policies(), time.Now()
 	w.State.Amend(services, func(r *tidemarkv1.Recommendation) bool {
+		// A pin is new if it is in force, and began after the recommendation was computed.
 		isNew := func(pin recommender.Pin) bool {
 			return pin.Start.After(r.GetEvaluateTime().AsTime()) && !pin.Start.After(now) && (pin.End.IsZero() || pin.End.After(now))
 		}
@@ -62,7 +69,7 @@ func (w *Worker) Inspect(ctx context.Context, services []string, call func(servi
 			if h == nil || !h.Exists() {
 				continue
 			}
-			model.AddFacts(h)
+			model.AddFacts(h) // Fill in the fields that follow from the labels and the workload.
 			h.Pins = w.Overrides.Set().Pins(service, h.Labels, h.Now)
 			if err := call(service, evaluation.PolicyFor(w.Policies(), service, h.Workload, h.Labels), h); err != nil {
 				return err
@@ -72,7 +79,7 @@ func (w *Worker) Inspect(ctx context.Context, services []string, call func(servi
 	return nil
 }
 
-// PreviewWith returns the recommendation that a service would get under other overrides, apart from the brake.
+// PreviewWith returns the recommendation that a service would get under other overrides. It ignores the hourly limit on scale-downs.
 func (w *Worker) PreviewWith(service string, h *storage.History, overrides *override.Set) (*tidemarkv1.Recommendation, error) {
 	p, d, err := w.decide(service, h, overrides)
 	if err != nil {

@@ -8,6 +8,9 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
+// Workers take services (containers of workloads) from a queue, and read their histories from ClickHouse to evaluate them. Most requests
+// are routine, such as those of the sweep, which enqueues all services at regular intervals.
+//
 // Reading one service costs ClickHouse about as much as reading a hundred more in the same query. So when routine requests keep coming, the
 // workers wait a few seconds and take them as one batch. This file decides how long they wait.
 
@@ -15,8 +18,8 @@ const (
 	// Routine batches are batchInterval apart. After a quiet time, up to promptBatches start without a wait.
 	batchInterval = 10 * time.Second
 	promptBatches = 12
-	// A fleet of fewer than smallFleet services uses the shorter smallInterval. Its sweep asks for less than one service in each
-	// batchInterval, so waiting would gain little. The interval only bounds the cost of services that change all the time.
+	// With fewer than smallFleet services, smallInterval and promptSmallBatches apply instead. The sweep then enqueues less than one
+	// service in each batchInterval, so waiting would gain little. The interval only bounds the cost of services that change all the time.
 	smallFleet         = 60
 	smallInterval      = 2 * time.Second
 	promptSmallBatches = 60
@@ -29,11 +32,12 @@ const (
 	maxSurgeWait  = 3 * time.Second
 )
 
-// pacer lets routine requests gather in the queue. A full batch never waits, and urgent requests have a worker of their own.
+// pacer lets routine requests gather in the queue. A full batch never waits, and urgent requests, as for an OOM kill, have a
+// worker of their own.
 type pacer struct {
 	once                   sync.Once
-	taking                 chan struct{} // a lock; a mutex would stop the clock of testing/synctest
-	routine, small, surges *gather.Tick
+	taking                 chan struct{} // a lock, so that one worker at a time waits; a mutex would stop the clock of testing/synctest
+	routine, small, surges *gather.Tick  // rate limiters: Delay says how long to wait, and Ran records a use
 }
 
 // takeBatch returns the next batch, when it is full or due.
@@ -51,11 +55,11 @@ func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 		tick = p.small
 	}
 
-	var surgeSeen time.Time
+	var surgeSeen time.Time // since when a surge has been waiting for this batch
 	for {
 		if surgeSeen.IsZero() && w.Queue.HasSurge() {
 			isRare := p.surges.Delay() == 0
-			p.surges.Ran() // Those that wait count too, or a steady flow would still get extra batches.
+			p.surges.Ran() // Count the surges that wait too, or a steady flow would still get extra batches.
 			if isRare {
 				return w.Queue.Take(size)
 			}
@@ -75,8 +79,8 @@ func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 	return batch
 }
 
-// routineDelay returns how long the next batch may still wait for more requests. It is 0 if a request has already waited for batchInterval,
-// as behind full batches. Otherwise the last services of each sweep would wait twice.
+// routineDelay returns how long the next batch may still wait for more requests. It is 0 if a request has already waited for batchInterval.
+// Otherwise the last services of a sweep would wait twice: first behind the full batches, and then for their own to fill.
 func routineDelay(q *queue.Queue, tick *gather.Tick) time.Duration {
 	if routine := q.Stats().Routine; routine.Waiting > 0 && time.Since(routine.Oldest) >= batchInterval {
 		return 0

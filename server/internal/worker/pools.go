@@ -11,14 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// The pods of a DaemonSet may need different sizes in different node pools. Such a DaemonSet is split: it has one service for each node
-// pool, named "service@pool", and one service for all its pods, the whole.
+// A service is one container of a workload, and has one size. But the pods of a DaemonSet may need different sizes in different node pools.
+// Such a DaemonSet is split: it has one service for each node pool, such as "shop/logs@batch", and one service for all its pods,
+// "shop/logs", which is called the whole.
 
-// addWholes adds to the history of each node pool what it inherits from the history of the whole.
+// addWholes completes the history of each node pool with that of its whole: the sizes, the usage and the OOM kills from before the pool had
+// its own. A new pool thus starts with a size that is safe for all pods.
 func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.History) error {
 	var pools, names []string
 	for service, h := range histories {
-		if model.IsPool(h.Labels) && len(h.Changes) > 0 {
+		if model.IsPool(h.Labels) && len(h.Changes) > 0 { // Inherit needs a history with at least one size.
 			pools, names = append(pools, service), append(names, model.WithoutPool(service))
 		}
 	}
@@ -31,6 +33,7 @@ func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.Hi
 	if err != nil {
 		return err
 	}
+	// A policy may look at memory peaks from further back than the usual 8 days.
 	if err := w.addOlderUsage(ctx, wholes); err != nil {
 		return err
 	}
@@ -43,8 +46,8 @@ func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.Hi
 }
 
 // holdSizedElsewhere makes sure that only one service sizes each pod of a split DaemonSet. That is the service of the pod's pool, or the
-// whole if the agent can give all pods only one size. The other service is held, but its recommendation still counts for exports and
-// reports.
+// whole if the agent that resizes the pods can give them all only one size. The changes of the other service are held back, but its
+// recommended size still counts for exports and reports.
 func (w *Worker) holdSizedElsewhere(s subject, d *recommender.Decision) {
 	isPool, isSplit := model.IsPool(s.labels), model.IsSplit(s.labels)
 	if w.Agents == nil || (!isPool && !isSplit) {

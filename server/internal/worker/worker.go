@@ -1,5 +1,8 @@
-// Package worker evaluates the services that the queue gives out: it reads what is known of them, decides, and stores what
-// has changed.
+// Package worker evaluates the services that the queue gives out. A service is one container of a workload, with all its replicas. An
+// evaluation reads the service's history of sizes and usage from ClickHouse, decides its size under its policy, and stores the
+// recommendation if it has changed. An agent then applies the recommendation's target size to the pods.
+//
+// Services are evaluated in the sweep, which covers all of them at regular intervals, and at once after a signal, such as an OOM kill.
 package worker
 
 import (
@@ -37,7 +40,7 @@ import (
 const (
 	// forgetAfter is how long a service may use nothing until it is forgotten.
 	forgetAfter = 7 * 24 * time.Hour
-	// forgetAsleepAfter is the same for a service that is asleep, such as a monthly job.
+	// forgetAsleepAfter is the same for a service that is asleep: it has no replicas but still exists, as a monthly job does.
 	forgetAsleepAfter = 100 * 24 * time.Hour
 )
 
@@ -47,22 +50,23 @@ type Worker struct {
 	State    *state.State
 	Read     func(ctx context.Context, services []string, now time.Time) (map[string]*storage.History, error)
 	Policies func() *policy.Set
-	Brake    *Brake
+	Brake    *Brake // limits how many services are scaled down within an hour
 	Metrics  *Metrics
 	Log      *slog.Logger
 	// BatchSize is how many services are evaluated together. 0 means evaluation.MaxBatchSize.
 	BatchSize int
-	// MemoryPeaks, if set, serves memory windows of more than 8 days.
+	// MemoryPeaks, if set, reads older memory peaks, for policies that look further back than the 8 days that Read returns.
 	MemoryPeaks evaluation.MemoryPeaks
-	// Overrides, if set, has the holds and pins of people.
+	// Overrides, if set, has what people have set for a time: holds, which stop all changes, and pins, which set a size.
 	Overrides *override.Store
 	// Refusal, if set, returns why a service must not be scaled down although its tables allow it, or the zero Reason.
 	Refusal func(service string) recommender.Reason
 	// IsUnconfirmed, if set, reports whether the tables may lack the newest size of a service.
 	IsUnconfirmed func(service string, h *storage.History) bool
-	// WhyUnserved, if set, returns "" if the service with that name, workload and labels has an agent, and else the message of NO_AGENT.
+	// WhyUnserved, if set, returns why no agent would apply a change of a service, or "" if one would. The argument has only the name, the
+	// workload and the labels.
 	WhyUnserved func(*tidemarkv1.Recommendation) string
-	// Agents, if set, says what the agent of such a service can do.
+	// Agents, if set, says what the agent of a service can do. The arguments are like that of WhyUnserved.
 	Agents interface {
 		SizesNewPods(r *tidemarkv1.Recommendation) bool
 		ResizesInPlace(r *tidemarkv1.Recommendation) bool
@@ -70,13 +74,14 @@ type Worker struct {
 	}
 	// IsSoleLeader, if set, returns false while another server may be leading too.
 	IsSoleLeader func() bool
-	// Recycle, if set, gets the histories of each batch once it is evaluated. Rules must then not keep any part of a history.
+	// Recycle, if set, gets the histories of each batch once it is evaluated, to reuse their memory. The recommender's rules must then not
+	// keep any part of a history.
 	Recycle func(map[string]*storage.History)
 
-	pacer   pacer
-	limit   batchLimit
-	blocked atomic.Pointer[recommender.Reason] // see BlockScaleDowns
-	lost    atomic.Pointer[time.Time]          // when most of the fleet was found missing
+	pacer   pacer                              // lets routine requests gather into batches
+	limit   batchLimit                         // makes batches smaller while ClickHouse is overloaded
+	blocked atomic.Pointer[recommender.Reason] // why all scale-downs are blocked, if they are
+	lost    atomic.Pointer[time.Time]          // when most services were found missing from the tables
 	waiting atomic.Int32                       // calls that wait for ClickHouse
 	outage  atomic.Pointer[error]              // why the latest of them failed
 }
@@ -92,8 +97,8 @@ func (w *Worker) Run(ctx context.Context) {
 	}
 }
 
-// RunUrgent takes a batch only when a person or a signal waits, so that they need not wait for the batches of other workers. It
-// leaves surges to those, and so stays free for an OOM kill.
+// RunUrgent is like Run, but takes only the services that a person or a signal has enqueued, so that they need not wait for the batches of
+// other workers. It leaves shortages of CPU to those workers, and so stays free for an OOM kill.
 func (w *Worker) RunUrgent(ctx context.Context) {
 	for w.Queue.AwaitUrgent() {
 		if batch := w.Queue.TakeUrgent(w.batchSize()); len(batch) > 0 {
@@ -104,7 +109,8 @@ func (w *Worker) RunUrgent(ctx context.Context) {
 
 func (w *Worker) batchSize() int { return w.limit.of(cmp.Or(w.BatchSize, evaluation.MaxBatchSize)) }
 
-// evaluate answers a batch. After an outage it begins anew, as what it had read is out of date.
+// evaluate evaluates a batch, and tells the queue the result of each service. It starts over after an outage, and if a service was changed
+// meanwhile (ErrOutdated), because what it had read is then out of date. A batch that is too large for ClickHouse is split.
 func (w *Worker) evaluate(ctx context.Context, batch map[string]*queue.Evaluation) {
 	var failures map[string]error
 	err := w.RetryOutages(ctx, func() error {
@@ -156,10 +162,10 @@ func (w *Worker) evaluateInParts(ctx context.Context, batch map[string]*queue.Ev
 	}
 }
 
-// tryBatch reads, decides and stores. Services that cannot be evaluated are added to the failures, and harm no others. Those that get
-// a signal while the batch is read leave it, and are answered on their own.
+// tryBatch reads, decides and stores. Services that cannot be evaluated are added to the failures, and harm no others. If a service gets a
+// signal while the batch is read, the queue may preempt it: it is removed from the batch, and another worker evaluates it at once.
 func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluation, failures map[string]error) error {
-	epoch, began := w.State.Epoch(), time.Now()
+	epoch, began := w.State.Epoch(), time.Now() // The epoch lets the state refuse results that are outdated by the time of Put.
 	w.Queue.AllowPreemption(batch)
 	histories, err := readEach(clickhouse.Bounded(ctx), w.readForPolicies, slices.Sorted(maps.Keys(batch)), failures)
 	if err != nil {
@@ -179,7 +185,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		history := histories[service]
 		if history == nil || isGone(history) {
 			gone = append(gone, service)
-			w.Queue.EnqueueAt(service, time.Time{})
+			w.Queue.EnqueueAt(service, time.Time{}) // Cancel its scheduled evaluation.
 			continue
 		}
 		policy, decision, err := w.decide(service, history, w.Overrides.Set())
@@ -191,11 +197,13 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers, recommendation.LastChange = TriggersToAPI(evaluation.Triggers), w.lastChange(service, history)
 		usage := summary.UsageOf(&history.History, history.Labels, decision.Replay.GrowthSoFar)
-		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 && !model.IsSplit(history.Labels) { // Temporary CPU takes nothing from the savings.
+		// CPU that is added only temporarily must not reduce the savings, so add it back. lasting is the request without it, or 0 if there
+		// is none. A DaemonSet that is split by node pool has its savings counted in the pools.
+		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 && !model.IsSplit(history.Labels) {
 			usage.Saved.CPUMillis += float64(history.Current.CPUMillis-lasting) * cmp.Or(recommendation.GetMeanReplicas(), float64(history.Current.Replicas))
 		}
 		usage.Kept = savings.KeptBy(policy, &decision, savings.TotalsOf(recommendation))
-		usage.Rescued = w.raiseTime(service, history, policy, &decision)
+		usage.Rescued = w.raiseTime(service, history, policy, &decision) // for the alarm about too many scale-ups
 		w.wakeAfter(service, history.Now, decision.Expires)
 		answers[service] = state.Answer{Recommendation: recommendation, Signal: history.LastArrival(), Epoch: epoch, Usage: usage}
 	}
@@ -204,6 +212,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		for _, service := range services {
 			part = append(part, answers[service])
 		}
+		// RescuesFirst postpones the secondary inserts of urgent scale-ups until these are published.
 		return clickhouse.RescuesFirst(ctx, func(ctx context.Context) error { return w.State.Put(ctx, part) })
 	})
 	if err != nil {
@@ -216,7 +225,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 func (w *Worker) wakeAfter(service string, now, expires time.Time) {
 	var at time.Time
 	if !expires.Before(now) {
-		at = expires.Add(time.Second) // Some floors include their last second.
+		at = expires.Add(time.Second) // Some lower bounds of a size still apply in the second in which they expire.
 	}
 	w.Queue.EnqueueAt(service, at)
 }
@@ -239,8 +248,9 @@ func (w *Worker) readNow(ctx context.Context, services []string) (map[string]*st
 	return w.Read(ctx, services, time.Now())
 }
 
-// readForPolicies reads the histories of services, each as far back as its policy looks, with its groups, the other
-// containers of its pods, and what a node pool inherits.
+// readForPolicies reads the histories of services, each as far back as its policy looks. It adds the related histories that a decision
+// needs: those of the pod's other containers, those of the service's groups (further sets of replicas), and for one node pool of a
+// DaemonSet that of the whole DaemonSet.
 func (w *Worker) readForPolicies(ctx context.Context, services []string) (map[string]*storage.History, error) {
 	histories, err := w.readNow(ctx, services)
 	if err != nil {
@@ -292,7 +302,7 @@ func isolate(ctx context.Context, services []string, failures map[string]error, 
 // RetryOutages repeats a call for as long as ClickHouse is unavailable. An outage thus counts as no service's failure. Outage reports it
 // meanwhile.
 func (w *Worker) RetryOutages(ctx context.Context, call func() error) error {
-	waits := false
+	waits := false // whether this call is counted in w.waiting
 	delays := backoff.NewExponentialBackOff()
 	delays.InitialInterval, delays.MaxInterval = 100*time.Millisecond, 3*time.Second
 	var result error
@@ -363,7 +373,8 @@ func (w *Worker) Find(ctx context.Context, services ...string) error {
 	return missing
 }
 
-// notFound says why a service counts as gone. Sizes are sometimes written without replicas by mistake.
+// notFound returns an error that says why a service counts as gone. The details help a person who has, for example, written a size without
+// replicas by mistake.
 func notFound(service string, h *storage.History) error {
 	switch {
 	case h == nil:
@@ -391,7 +402,8 @@ func isGone(h *storage.History) bool {
 	return len(h.Since(longAgo)) == 0 && heard.Before(longAgo)
 }
 
-// decide says how big a service should be. If a rule panics, only this service fails.
+// decide says how big a service should be. It completes the history with what the tables do not store, asks the recommender, and then holds
+// back the changes that the server has a reason to stop. If a rule of the recommender panics, only this service fails.
 func (w *Worker) decide(service string, h *storage.History, overrides *override.Set) (p *recommender.Policy, d recommender.Decision, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
@@ -421,7 +433,8 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	w.noteMissingAgent(s, &d)
 	observes := d.Modes.Memory == recommender.ModeObserveOnly || d.Modes.Memory == recommender.ModeOff
 	staysAsItIs := h.Workload != nil && !d.Changes()
-	// The service is only observed, so an agent must not replace a pod to repair an earlier resize.
+	// An agent may replace a pod that an earlier resize has missed, even if the target is the current size. It must not do that to a
+	// service that Tidemark only observes.
 	if observes && staysAsItIs {
 		d.Disruption = recommender.DisruptionNone
 	}
@@ -431,7 +444,7 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 // pendingRescue returns the memory that the latest recommendation urgently asks for, or 0.
 func (w *Worker) pendingRescue(service string, h *storage.History) int64 {
 	if len(h.Signals)+len(h.NearLimit)+len(h.Incidents) == 0 {
-		return 0 // This spares a sweep from decoding each recommendation.
+		return 0 // Nothing urgent has happened, so save the cost of decoding the recommendation.
 	}
 	latest, _ := w.State.Get(service) // nil if it is new
 	if !model.IsUrgent(latest, size.Memory) {
@@ -484,6 +497,8 @@ func withdraw(r *tidemarkv1.Recommendation, why recommender.Reason) {
 	for _, g := range r.GetGroups() {
 		g.Target = g.GetCurrent()
 	}
+	// Keep the reasons that others act on: a hold keeps agents from repairing pods, and WorkloadTaken records that another service owns the
+	// workload.
 	kept := slices.DeleteFunc(r.Reasons, func(r *tidemarkv1.Reason) bool {
 		return !reason.IsHold(r.GetCode()) && r.GetCode() != reason.WorkloadTaken
 	})
@@ -494,7 +509,9 @@ func withdraw(r *tidemarkv1.Recommendation, why recommender.Reason) {
 // showFailure withdraws the target of a service whose evaluations keep failing.
 func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
 	message := strings.ToValidUTF8(cause.Error(), "?")
-	if kind := clickhouse.KindOf(cause); kind != nil { // The service's tenant reads its reasons.
+	// The team that owns the service can read its reasons, and ClickHouse's message may quote the services of others. Show only the kind of
+	// the error.
+	if kind := clickhouse.KindOf(cause); kind != nil {
 		message = kind.Error() + ": tidemark queue --state failed says why"
 	}
 	fail := func(r *tidemarkv1.Recommendation) bool {
@@ -509,6 +526,6 @@ func (w *Worker) showFailure(ctx context.Context, service string, cause error) {
 	fail(r)
 	if err := w.State.Put(ctx, []state.Answer{{Recommendation: r, Epoch: epoch}}); err != nil {
 		w.Log.Error("a failure could not be stored", "service", service, "error", err)
-		w.State.Amend([]string{service}, fail)
+		w.State.Amend([]string{service}, fail) // Withdraw the target all the same, in memory only.
 	}
 }

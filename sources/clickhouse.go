@@ -18,22 +18,22 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// signalLookback is the maximum age of signals. Older ones, missed in a long outage, are not lost: the server evaluates every
-// service when it starts, and regularly after that.
+// signalLookback is the age of the oldest signals that each poll reads. Older signals that were missed in a long outage are not lost: the
+// server evaluates every service when it starts, and regularly after that.
 const signalLookback = 5 * time.Minute
 
-// ClickHouse requests an evaluation of each service that has a recent signal in ClickHouse. A signal is an event that should not wait for
-// the next routine evaluation, such as an OOM kill. This source keeps no state: it always sends all recent signals, and the server ignores
-// those that it has seen.
+// ClickHouse requests an evaluation of each service that has a recent signal in ClickHouse. A service is one container of a
+// workload, and an evaluation computes its recommended size. A signal is an event that should not wait for the next routine evaluation,
+// such as an OOM kill. This source keeps no state: it always sends all recent signals, and the server ignores those that it has seen.
 type ClickHouse struct {
 	Server tidemarkv1.RecommendationServiceClient
-	// Tables is usually a storage.DB. Package storage also names the types in these methods.
+	// Tables is usually a storage.DB. To implement it otherwise, use the name that package storage exports for model.Arrival.
 	Tables interface {
 		Signals(ctx context.Context, lookback time.Duration) ([]model.Arrival, error)
 	}
 	Interval time.Duration // default: two seconds
-	// ObserveOnly logs what the server would recommend instead of requesting evaluations. The signals still count in evaluations
-	// that others request, unless the policy only observes them too.
+	// ObserveOnly logs what the server would recommend instead of requesting evaluations. That does not disable the signals: the next
+	// routine evaluation still acts on them, unless the service's policy says signals: observe-only.
 	ObserveOnly bool
 	Logger      *slog.Logger
 	Monitor     *monitor.Monitor // optional
@@ -89,6 +89,8 @@ func (c *ClickHouse) observe(ctx context.Context, signals []model.Arrival) error
 	return nil
 }
 
+// preview asks the server what it would recommend for a service, without storing that, and logs the answer. It fails only if the server is
+// unavailable.
 func (c *ClickHouse) preview(ctx context.Context, service string) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
@@ -108,6 +110,8 @@ func (c *ClickHouse) preview(ctx context.Context, service string) error {
 	for _, why := range r.GetReasons() {
 		reasons = append(reasons, why.GetMessage())
 	}
+	// The target is an urgent raise: a lasting one, as after an OOM kill (a rescue), or temporary CPU (a surge). The next routine
+	// evaluation will make that raise anyway, which somebody who only meant to observe has to know.
 	if model.IsRescue(r) || model.IsSurge(r) {
 		level, message = slog.LevelWarn, "a signal will have this effect at the next sweep: to prevent that, write signals: observe-only in the policy"
 	}

@@ -12,16 +12,17 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// Cron requests an evaluation of every service once per period. The requests are spread evenly over the period. They are in alphabetical
-// order, because ClickHouse reads services with neighbouring names several times faster when it reads them together.
+// Cron asks the server to evaluate every service once per period. A service is one container of a workload, and an evaluation computes its
+// recommended size. The requests are spread evenly over the period. They are in alphabetical order, because ClickHouse reads services with
+// neighbouring names several times faster when it reads them together.
 type Cron struct {
 	Server  tidemarkv1.RecommendationServiceClient
 	Period  time.Duration // default: ten minutes
 	Logger  *slog.Logger
 	Monitor *monitor.Monitor // optional
 
-	listed   time.Time
-	services []poll.Service // by name
+	listed   time.Time      // when the services were last listed
+	services []poll.Service // sorted by name
 }
 
 // Run works until the context ends.
@@ -31,7 +32,8 @@ func (c *Cron) Run(ctx context.Context) {
 }
 
 // sweep requests an evaluation of each service that has had none since it was last due. The server knows when services were
-// evaluated, so a source that restarts neither skips nor repeats any. An evaluation that is dated in the future counts as none.
+// evaluated, so a source that restarts neither skips nor repeats any. An evaluation that is dated in the future is ignored,
+// because a clock was ahead then.
 func (c *Cron) sweep(ctx context.Context) error {
 	now := time.Now()
 	if now.Sub(c.listed) >= c.Period {
@@ -43,9 +45,10 @@ func (c *Cron) sweep(ctx context.Context) error {
 	var requests []*tidemarkv1.EnqueueRequest
 	for i := range c.services {
 		service := &c.services[i]
+		// Each service is due at its own offset into every period, which follows from its position in the list.
 		offset := time.Duration(float64(c.Period) * float64(i) / float64(len(c.services)))
-		latest := now.Add(-offset).Truncate(c.Period).Add(offset)
-		if service.Evaluated.Before(latest) || model.IsAhead(service.Evaluated) {
+		lastDue := now.Add(-offset).Truncate(c.Period).Add(offset)
+		if service.Evaluated.Before(lastDue) || model.IsAhead(service.Evaluated) {
 			due = append(due, service)
 			requests = append(requests, &tidemarkv1.EnqueueRequest{Service: service.Name, Trigger: tidemarkv1.Trigger_TRIGGER_PERIODIC})
 		}

@@ -21,17 +21,19 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// This file compares two policy files: it computes the size that each service would end up with under both, and sums the differences.
+// This file compares two policy files: it computes the size that each service would end up with under both, and sums the differences. A
+// service is one container of a workload, with all its replicas. Its size is its CPU, memory and number of replicas, and its policy is the
+// set of rules by which it is sized. The fleet is all services.
 
 // Diff is what changes in a fleet under other policies.
 type Diff struct {
 	Baseline string   `json:"baseline"` // what the new file is compared with
-	Services int      `json:"services"` // of the fleet
-	Affected int      `json:"affected"` // that get another policy
-	Smaller  int      `json:"smaller"`
-	Larger   int      `json:"larger"` // in at least one resource
-	Short    int      `json:"short"`  // get less than they need, and did not before
-	Before   Amounts  `json:"before"` // of all that are affected, with all their replicas
+	Services int      `json:"services"` // how many the fleet has
+	Affected int      `json:"affected"` // how many of them get a policy with other rules
+	Smaller  int      `json:"smaller"`  // how many shrink, and grow in no resource
+	Larger   int      `json:"larger"`   // how many grow in at least one resource
+	Short    int      `json:"short"`    // how many get less than they need, and did not before
+	Before   Amounts  `json:"before"`   // the sum over the affected services, with all their replicas
 	After    Amounts  `json:"after"`
 	Changes  []Change `json:"changes"` // the largest first
 }
@@ -42,7 +44,7 @@ type Change struct {
 	Policy  string  `json:"policy"` // the new one
 	Before  Amounts `json:"before"`
 	After   Amounts `json:"after"`
-	Short   bool    `json:"short"`
+	Short   bool    `json:"short"` // the new policy allows less than the service needs, and the old one did not
 }
 
 // Amounts is a size with names for JSON.
@@ -61,11 +63,13 @@ type Histories interface {
 // Comparison is two policy files.
 type Comparison struct {
 	Before, After *policy.Set
-	// AddAgentFacts, if set, adds to a history what the service's agent can do.
+	// AddAgentFacts, if set, adds to a service's history what its agent can do, such as resizing running pods. The agent is the program
+	// that applies the sizes, and some recommendations depend on its abilities.
 	AddAgentFacts func(service string, h *model.History)
 }
 
-// Affects reports whether a service gets other rules.
+// Affects reports whether a service gets other rules under the new file. Every service does if only one file has Hold, which stops all
+// changes.
 func (c Comparison) Affects(service string, workload *tidemarkv1.Workload, labels map[string]string) bool {
 	return c.Before.Hold != c.After.Hold ||
 		!sameRules(evaluation.PolicyFor(c.Before, service, workload, labels), evaluation.PolicyFor(c.After, service, workload, labels))
@@ -77,21 +81,21 @@ func (c Comparison) Decide(ctx context.Context, tables Histories, services []str
 	if err != nil {
 		return nil, err
 	}
-	if err := evaluation.AddOlderUsage(ctx, tables, histories, c.Before, c.After); err != nil {
+	if err := evaluation.AddOlderUsage(ctx, tables, histories, c.Before, c.After); err != nil { // A policy may look further back.
 		return nil, err
 	}
 	var changes []*tidemarkv1.PolicyChange
 	for _, service := range slices.Sorted(maps.Keys(histories)) {
 		history := histories[service]
-		model.AddFacts(history)
+		model.AddFacts(history) // The tables do not store what follows from the labels, such as how the pods can be resized.
 		if c.AddAgentFacts != nil {
 			c.AddAgentFacts(service, history)
 		}
-		old, wasShort := lastingSize(c.Before, service, history)
-		got, isShort := lastingSize(c.After, service, history)
+		before, wasShort := lastingSize(c.Before, service, history)
+		after, isShort := lastingSize(c.After, service, history)
 		changes = append(changes, &tidemarkv1.PolicyChange{
 			Service: service, Policy: evaluation.PolicyFor(c.After, service, history.Workload, history.Labels).Name,
-			Before: model.SizeToAPI(old), After: model.SizeToAPI(got), Short: isShort && !wasShort,
+			Before: model.SizeToAPI(before), After: model.SizeToAPI(after), Short: isShort && !wasShort,
 		})
 	}
 	return changes, nil
@@ -128,9 +132,9 @@ func Compare(ctx context.Context, db *clickhouse.DB, before, after *policy.Set, 
 	return diff, nil
 }
 
-// readAgentFacts returns a function for Comparison.AddAgentFacts. It takes from the stored recommendations which services have an agent
-// that resizes in place. They show that only for a memory request that already follows the usage. The agents of other services are known
-// only to a running server.
+// readAgentFacts returns a function for Comparison.AddAgentFacts. Only a running server knows the agents. Without a server, the stored
+// recommendations are the only hint: one says that its service's agent resizes in place if its memory request depends on that. All other
+// services are taken to have no such agent.
 func readAgentFacts(ctx context.Context, db *clickhouse.DB) (func(string, *model.History), error) {
 	hasInPlaceAgent := map[string]bool{}
 	err := db.Recommendations(ctx, func(record model.Record) {
@@ -167,29 +171,32 @@ func (d *Diff) sort() {
 	})
 }
 
-// sameRules reports whether two policies differ in their name at most.
+// sameRules reports whether two policies have the same rules. It ignores their names, and Central, which is the policy as it would be
+// without the settings of the service's team.
 func sameRules(a, b *recommender.Policy) bool {
 	renamed := *a
 	renamed.Name, renamed.Central = b.Name, b.Central
 	return reflect.DeepEqual(&renamed, b)
 }
 
-// lastingSize returns the size that a service ends up with: the recommended one, as far as the policy allows applying it.
-// Cool-downs, hours and the like only say when. It also reports whether the policy allows less than the service needs.
+// lastingSize returns the size that a service ends up with: the recommended one, as far as the policy allows applying it. Cool-downs and
+// permitted hours are ignored, because they only delay a change. It also reports whether the policy allows less than the service needs.
 func lastingSize(set *policy.Set, service string, history *model.History) (size.Size, bool) {
 	p := evaluation.PolicyFor(set, service, history.Workload, history.Labels)
 	decision := recommender.Decide(p, &history.History)
-	has, lasting := history.Current, decision.Recommended
+	present, lasting := history.Current, decision.Recommended
+	// A service may have extra CPU for a while, as during a surge of load. Compare the CPU without that temporary part.
 	if cpu := decision.Lasting; cpu != (recommender.LastingCPU{}) {
-		has.CPUMillis, lasting.CPUMillis = cpu.Current.RequestMillis, cpu.Recommended.RequestMillis
+		present.CPUMillis, lasting.CPUMillis = cpu.Current.RequestMillis, cpu.Recommended.RequestMillis
 	}
+	// While an annotation of the service's team is invalid, the service is not scaled down.
 	hasInvalidSetting := slices.ContainsFunc(p.Remarks, func(r recommender.Reason) bool { return r.Code == reason.TeamSettingInvalid })
 	for _, r := range size.Resources {
-		current := has.Get(r)
+		current := present.Get(r)
 		switch mode := decision.Modes.Of(r); {
 		case set.Hold || mode == recommender.ModeOff || mode == recommender.ModeObserveOnly:
 			lasting.Set(r, current)
-		// A change for a pin, or for the end of a minimum, is exempt from the next case.
+		// A change that a person has asked for, such as a pinned size or the end of a minimum, is applied even if it is a scale-down.
 		case reason.IsOverride(decision.Adjustment(r).Cause):
 		case mode == recommender.ModeUpOnly || hasInvalidSetting:
 			lasting.Set(r, max(current, lasting.Get(r)))

@@ -16,7 +16,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// Recording yields the usage of all services since a time. Each begins with the size that it has now.
+// Recording yields the usage of all services since a time, as the input of a backtest, which replays that usage under a policy. A service
+// is one container of a workload. In the replay, each service begins with the size that it has now.
 func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) backtest.Source {
 	return func(yield func(*backtest.Service, error) bool) {
 		db, err := clickhouse.Open(config)
@@ -30,13 +31,15 @@ func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) b
 			yield(nil, err)
 			return
 		}
+		// ClickHouse reads services with neighbouring names faster when it reads them together.
 		slices.SortFunc(services, func(a, b model.Service) int { return strings.Compare(a.Name, b.Name) })
 		for batch := range slices.Chunk(services, 50) {
 			names := make([]string, len(batch))
 			for i, service := range batch {
 				names[i] = service.Name
 			}
-			histories, err := db.Histories(ctx, names, begin.Add(recommender.Window)) // all usage since the beginning
+			// A history reaches back one Window from the given time. Passing this time reads all usage since begin.
+			histories, err := db.Histories(ctx, names, begin.Add(recommender.Window))
 			if err != nil {
 				yield(nil, err)
 				return
@@ -50,6 +53,8 @@ func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) b
 	}
 }
 
+// replayable converts a service and its history to the input of a backtest. A service that is scaled to zero is replayed with one replica.
+// Each slot, which is the usage of ten minutes, becomes one sample.
 func replayable(service model.Service, h *model.History) *backtest.Service {
 	replayed := &backtest.Service{
 		Name: service.Name, Labels: service.Labels, Provisioned: service.Size, Limits: service.Limits, Container: service.Workload.GetContainer(),

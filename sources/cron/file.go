@@ -17,25 +17,26 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file reads and checks the YAML file of schedules. A slot, in this package, is a time at which a schedule is due.
+// This file reads and checks the YAML file of schedules. A schedule asks Tidemark's server to evaluate some services, which are containers
+// of workloads, to compute their recommended sizes. A slot is a time at which a schedule is due, and a run is the work for one slot.
 
 // Schedule says when and how services are evaluated. Most fields mean the same as in a Kubernetes CronJob.
 type Schedule struct {
 	Name     string
-	Every    duration // or Cron
+	Every    duration // the period; exactly one of Every and Cron is set
 	Cron     string
 	TimeZone zone
 
 	Services serviceGlobs
-	Labels   labelGlobs // globs of values
+	Labels   labelGlobs // the labels that a service must have, each with a glob for its value
 
 	Suspend          bool
 	StartingDeadline duration // how late a run may start; until the next slot if not set
 	Concurrency      concurrency
 	ActiveDeadline   duration // how long a run may take
 	Parallelism      count    // how many services are evaluated at once; 0 means 100
-	Completions      count    // how many have to succeed; all if not set
-	BackoffLimit     *count   // how many failures, timeouts and outages are retried; see examples/schedules/schedules.yaml
+	Completions      count    // how many evaluations have to succeed; all if not set
+	BackoffLimit     *count   // how many failures are retried; if nil, only timeouts and outages are, without limit
 
 	Timing Timing // from Every or Cron
 }
@@ -70,10 +71,11 @@ func ReadSchedules(file string, data []byte) ([]*Schedule, error) {
 	return schedules, nil
 }
 
+// readSchedule reads one schedule, and records its problems in r. earlier are the schedules before it, whose names it must not repeat.
 func readSchedule(r *yamlfile.Reader, n yamlfile.Node, earlier []*Schedule) *Schedule {
 	s := &Schedule{}
-	backoffLimit := count(-1)
-	before := r.Failures()
+	backoffLimit := count(-1) // 0 is a valid limit, so -1 stands for a missing field.
+	failuresBefore := r.Failures()
 	r.Read(n, yamlfile.Fields{
 		{Name: "name", To: &s.Name},
 		{Name: "every", To: &s.Every},
@@ -92,7 +94,7 @@ func readSchedule(r *yamlfile.Reader, n yamlfile.Node, earlier []*Schedule) *Sch
 	if backoffLimit >= 0 {
 		s.BackoffLimit = &backoffLimit
 	}
-	if r.Failures() > before {
+	if r.Failures() > failuresBefore { // Further checks would only add errors that follow from these.
 		return s
 	}
 	if field, err := s.check(earlier); err != nil {
@@ -111,7 +113,7 @@ func (s *Schedule) check(earlier []*Schedule) (field string, err error) {
 		return "name", fmt.Errorf("is longer than the limit of %d characters", maxNameLength)
 	case slices.ContainsFunc(earlier, func(other *Schedule) bool { return other.Name == s.Name }):
 		return "name", fmt.Errorf("%q is also the name of another schedule: use different names", s.Name)
-	case (s.Every == 0) == (s.Cron == ""):
+	case (s.Every == 0) == (s.Cron == ""): // both or neither
 		return "", errors.New(`write either every: 10m or cron: "0 3 * * *"`)
 	case s.Every != 0 && time.Duration(s.Every) < shortestPeriod:
 		return "every", fmt.Errorf("is shorter than the minimum of %s", shortestPeriod)
@@ -132,7 +134,7 @@ func (s *Schedule) check(earlier []*Schedule) (field string, err error) {
 func (s *Schedule) matches(labels map[string]string) bool {
 	for name, glob := range s.Labels {
 		value, ok := labels[name]
-		if !ok {
+		if !ok { // Prometheus changes the names of labels: app.kubernetes.io/name arrives as app_kubernetes_io_name.
 			value, ok = labels[labelname.ViaPrometheus(name)]
 		}
 		if !ok || !nameglob.MatchValue(glob, value) {
@@ -142,6 +144,9 @@ func (s *Schedule) matches(labels map[string]string) bool {
 	return true
 }
 
+// The types from here on exist so that the YAML reader can parse and check each field.
+//
+// duration is a positive duration, such as 10m.
 type duration time.Duration
 
 func (d *duration) UnmarshalText(text []byte) error {
@@ -198,7 +203,7 @@ type labelGlobs map[string]string
 
 func (g *labelGlobs) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 	*g = labelGlobs{}
-	for _, pair := range r.Pairs(n, "tier") {
+	for _, pair := range r.Pairs(n, "tier") { // "tier" is the example of a key in error messages.
 		pattern := ""
 		if !pair.Value.IsNull() {
 			r.Read(pair.Value, &pattern)

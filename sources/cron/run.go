@@ -18,16 +18,19 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// A run is to a schedule what a Job is to a CronJob: it evaluates the schedule's services once. Its slot is the time at which it was due.
-// The process that executes a run reports its progress to the server every few seconds. If the reports stop, the server considers the run
-// lost, and another process that follows the same schedules takes it over.
+// A run is to a schedule what a Job is to a CronJob: it asks Tidemark's server to evaluate each of the schedule's services once. A service
+// is one container of a workload, and an evaluation computes its recommended size. The slot of a run is the time at which it was due.
+//
+// The process that executes a run is called its source. It reports its progress to the server every few seconds. If the reports stop, the
+// server considers the run lost, and another process that follows the same schedules takes it over.
 
 const (
 	reportInterval = 5 * time.Second
 	// maxReportGap is how long a run goes on starting evaluations without a successful report. The server considers a run lost after a
 	// minute without a report, and the last evaluation that was started may take half of that minute.
 	maxReportGap = time.Minute - poll.CallTimeout
-	// A service that failed is tried again after a pause that doubles each time. An outage counts as a failure after the same pauses.
+	// A service that failed is tried again after a pause, which doubles from firstRetry up to lastRetry. An outage of the server counts as
+	// one more failure after each such pause.
 	firstRetry, lastRetry = 10 * time.Second, 5 * time.Minute
 	// outageRetryPause is the delay before retrying a service during an outage.
 	outageRetryPause = 2 * time.Second
@@ -44,10 +47,10 @@ type run struct {
 	report   *tidemarkv1.Run // the state and progress, as they are sent to the server
 	reported time.Time       // when the last successful report was sent
 	waiting  []item          // sorted by the time at which they are due
-	running  int
-	done     chan item
-	resumed  bool // another source began it
-	stopped  bool // this source leaves it unfinished
+	running  int             // how many evaluations are under way
+	done     chan item       // receives each item when its evaluation has ended
+	resumed  bool            // another source began it
+	stopped  bool            // this source leaves it unfinished
 
 	outagePauses *backoff.ExponentialBackOff // nil unless an outage has been counted since the last success
 	outageCounts time.Time                   // the time from which an outage counts as another failure
@@ -88,8 +91,8 @@ func (r *run) execute(ctx context.Context) {
 	r.sendLastReport(ctx)
 }
 
-// findServices fills the list of waiting services. With `every` they are spread evenly over the period; otherwise all are due at
-// once, those with the oldest evaluation first.
+// findServices fills the list of waiting services. If the schedule has a period (`every`) and no `completions`, the services are spread
+// evenly over that period. Otherwise all are due at once, those with the oldest evaluation first.
 func (r *run) findServices(ctx context.Context) error {
 	var services []poll.Service
 	current := map[string]bool{} // evaluated successfully since the run began
@@ -118,7 +121,7 @@ func (r *run) findServices(ctx context.Context) error {
 	for _, service := range services {
 		due := slot
 		if r.Every > 0 && r.Completions == 0 {
-			due = slot.Add(offset(service.Name, time.Duration(r.Every)/10*9)) // 90 %, to finish before the next slot
+			due = slot.Add(offset(service.Name, time.Duration(r.Every)/10*9)) // Use 90% of it, to finish before the next slot.
 		}
 		r.waiting = append(r.waiting, item{service: service.Name, due: due})
 	}
@@ -142,6 +145,7 @@ func (r *run) skipDone(services []poll.Service, current map[string]bool) []poll.
 	if r.BackoffLimit == nil {
 		r.report.Failed = 0
 	}
+	// The services are sorted by their last evaluation, so going backwards skips the most recently evaluated ones.
 	var left []poll.Service
 	for _, service := range slices.Backward(services) {
 		if done > 0 && current[service.Name] {
@@ -156,7 +160,8 @@ func (r *run) skipDone(services []poll.Service, current map[string]bool) []poll.
 
 func byDue(a, b item) int { return a.due.Compare(b.due) }
 
-// offset returns the time within a period at which a service is always due.
+// offset returns the time within a period at which a service is due. It is a hash of the name, so that the service is evaluated at even
+// intervals from run to run.
 func offset(service string, period time.Duration) time.Duration {
 	hash := fnv.New64a()
 	hash.Write([]byte(service))
@@ -202,7 +207,7 @@ func (r *run) evaluateAll(ctx context.Context) {
 				r.countOutage(err)
 			}
 		case <-deadline:
-			_ = r.sendReport(ctx) // the server ends the run
+			_ = r.sendReport(ctx) // The server answers that the run has exceeded its deadline, which ends the loop.
 		case <-ctx.Done():
 		}
 	}
@@ -212,8 +217,9 @@ func (r *run) evaluateAll(ctx context.Context) {
 	}
 }
 
-// startDue starts the evaluations that are due, but never more than may still be needed. The channel receives when the next
-// one is due; it is nil if none can start.
+// startDue starts the evaluations that are due, within the parallelism, and no more than the run still needs to succeed. It returns a
+// channel that fires when startDue should be called again. The channel is nil if nothing waits, or if a running evaluation has to end
+// first.
 func (r *run) startDue(ctx context.Context) <-chan time.Time {
 	needed := int(r.report.GetCompletions() - r.report.GetSucceeded())
 	for len(r.waiting) > 0 && r.running < min(needed, int(r.Parallelism)) {
@@ -252,9 +258,11 @@ func (r *run) record(i item) {
 		r.report.Succeeded++
 		r.outagePauses = nil
 	case code == codes.NotFound: // the service is gone
-		if r.Completions == 0 {
+		if r.Completions == 0 { // The run needs all of its services to succeed, and those are now one fewer.
 			r.report.Completions--
 		}
+	// These errors say nothing about the service, so it is tried again soon. With a backoff limit, a timeout is a failure of the service
+	// instead, and falls to the default case.
 	case code == codes.Unavailable, code == codes.Canceled, code == codes.DeadlineExceeded && r.BackoffLimit == nil:
 		r.countOutage(i.err)
 		r.retry(i, outageRetryPause)

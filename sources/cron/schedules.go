@@ -25,9 +25,11 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// Schedules evaluates services when the schedules in a file are due. Each time at which a schedule is due is a slot. Several
-// processes may follow the same file: the server gives each slot to one of them, and records what became of it. If that
-// process dies or is stopped, another one takes the run over.
+// Schedules asks Tidemark's server to evaluate services, which computes their recommended sizes, when the schedules in a file are due. Each
+// time at which a schedule is due is a slot, and the work for one slot is a run.
+//
+// Several processes, called sources, may follow the same file. Each of them reports every slot to the server. The server gives the slot to
+// the first one, and records what became of it. If that process dies or is stopped, its run is lost, and another process takes it over.
 type Schedules struct {
 	Server  runServer
 	File    string // read again when it changes
@@ -35,8 +37,8 @@ type Schedules struct {
 	Monitor *monitor.Monitor // optional
 
 	source    string // the name of this process
-	content   []byte // of the file
-	problem   string // with the file
+	content   []byte // what the file had when it was last read
+	problem   string // the last error about the file, so that it is logged only once
 	schedules map[string]*scheduled
 	runs      sync.WaitGroup
 	active    sync.Map // has the runKey of each run that this process works on
@@ -50,7 +52,7 @@ type scheduled struct {
 	added   bool            // it was added to the file while this process was running
 	newest  *tidemarkv1.Run // the newest run, as recorded by the server
 	synced  time.Time       // when newest was read from the server; zero before that
-	blocked time.Time       // the slot that waits for the end of a run
+	blocked time.Time       // the slot that could not start because an earlier run was still under way
 	cancel  func()          // ends the latest run of this process
 
 	watching atomic.Bool // another process may have a run under way
@@ -121,12 +123,13 @@ func (s *Schedules) reload(ctx context.Context) {
 	s.schedules = schedules
 }
 
-// advance reports each slot that has not been recorded yet, oldest first, and starts a run if the server agrees.
+// advance reports each slot that has not been recorded yet, oldest first, and starts a run if the server agrees. The server answers each
+// report with the run that it has recorded, which may be that of another process.
 func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 	// The newest run may be dated in the future. If the clock has been set back, the server no longer counts that run, so the newest run
 	// has to be read again. If only this process's clock is behind, the answer stays the same, so it is read only once per reportInterval.
 	mayBeOutdated := model.IsAhead(schedule.newest.GetLastSlotTime().AsTime()) && time.Since(schedule.synced) >= reportInterval
-	if model.IsAhead(schedule.begin) {
+	if model.IsAhead(schedule.begin) { // The clock has been set back.
 		schedule.begin = time.Now()
 	}
 	if schedule.synced.IsZero() || mayBeOutdated {
@@ -229,7 +232,8 @@ func (s *Schedules) takeOverLost(ctx context.Context, schedule *scheduled) error
 	}
 	schedule.watched = time.Now()
 	for _, other := range listed.GetRuns() {
-		if _, isOwn := s.active.Load(keyOf(other)); isOwn || !isRunning(other) && !other.GetResumable() {
+		// Skip the runs of this process, and those that are over. A run is resumable if it is lost and may be taken over.
+		if _, isOwn := s.active.Load(keyOf(other)); isOwn || (!isRunning(other) && !other.GetResumable()) {
 			continue
 		}
 		schedule.watching.Store(true)
@@ -263,7 +267,7 @@ func sameRun(a, b *tidemarkv1.Run) bool {
 	return a.GetSource() == b.GetSource() && keyOf(a) == keyOf(b)
 }
 
-// start completes a run that has only its report, and executes it in the background.
+// start executes a run in the background. The caller sets only r.report and r.resumed, and start fills in the rest.
 func (s *Schedules) start(ctx context.Context, schedule *scheduled, r *run) {
 	ctx, cancel := context.WithCancel(ctx)
 	schedule.cancel = cancel
@@ -274,23 +278,26 @@ func (s *Schedules) start(ctx context.Context, schedule *scheduled, r *run) {
 		defer cancel()
 		r.execute(ctx)
 		s.active.Delete(key)
-		if r.report.GetState() == tidemarkv1.RunState_RUN_STATE_LOST { // its new owner may die too
+		if r.report.GetState() == tidemarkv1.RunState_RUN_STATE_LOST { // Another process has taken it over, and may die too.
 			schedule.watching.Store(true)
 		}
 	})
 }
 
-// next returns what to report next, or nil if every slot has been recorded. Only the latest slot may still be started; earlier ones
-// are missed or skipped.
+// next returns the report for the oldest slots that the server has not recorded, or nil if there are none. Only the latest due slot may
+// still be started. Earlier ones are reported as missed or skipped, and one report may stand for several of them. The caller calls next
+// again for the remaining slots.
 func (s *scheduled) next(now time.Time) *tidemarkv1.Run {
 	since := s.newest.GetLastSlotTime().AsTime()
 	if (s.added || s.newest.GetTiming() != s.Timing.String()) && since.Before(s.begin) {
-		since = s.begin // the schedule is new, was another one, or was not in the file for a while
+		// The schedule is new, had another timing, or was not in the file for a while. Its slots from before begin were not missed.
+		since = s.begin
 	}
 	first := s.Timing.Next(since)
 	if first.After(now) {
 		return nil
 	}
+	// Count the slots that are due, from first to last.
 	slots, beforeLast, last := int32(1), first, first
 	for slot := s.Timing.Next(last); !slot.After(now); slot = s.Timing.Next(last) {
 		slots, beforeLast, last = slots+1, last, slot
@@ -304,7 +311,7 @@ func (s *scheduled) next(now time.Time) *tidemarkv1.Run {
 	case s.blocked.Equal(first) && (late || slots > 1):
 		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_SKIPPED, "the previous run was still active"
 		slots, last = 1, first
-	case slots > 1:
+	case slots > 1: // All but the last slot are missed. The next call handles the last one.
 		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_MISSED, unavailableMessage
 		slots, last = slots-1, beforeLast
 	case late:

@@ -17,7 +17,7 @@ type Timing interface {
 	String() string
 }
 
-// every is due once per period. All sources come to the same slots, whenever they were started.
+// every is due once per period. The slots are multiples of the period, so all processes agree on them, whenever they were started.
 type every time.Duration
 
 func (e every) Next(after time.Time) time.Time {
@@ -26,15 +26,16 @@ func (e every) Next(after time.Time) time.Time {
 
 func (e every) String() string { return "every " + time.Duration(e).String() }
 
-// calendar is due when the clocks of its time zone match a cron expression. Where clocks change, the usual libraries leave out
-// runs or repeat them. Here the expression is only ever asked about a calendar without such changes, and its answers are moved:
-//   - A time that clocks skip is due as much later as they skip, so that nothing is left out.
+// calendar is due when the clocks of its time zone match a cron expression. When daylight saving time begins or ends, the usual
+// libraries leave out runs or repeat them. So the library here sees only wall times, written as if they were UTC, where clocks never
+// change. Each wall time that matches is then converted to a real time:
+//   - A time that clocks skip is due that much later: if they jump from 2:00 to 3:00, 2:30 is due at 3:30.
 //   - A time that comes twice is due the first time only, unless the expression is for every hour or every few hours.
 type calendar struct {
 	text      string
 	zone      *time.Location
-	matching  cron.Schedule
-	everyHour bool
+	matching  cron.Schedule // finds the wall times that match
+	everyHour bool          // the expression is for every hour, or for every few hours, as with */2
 }
 
 // NewCalendar reads a cron expression of five fields, or one such as @daily.
@@ -45,6 +46,7 @@ func NewCalendar(text string, zone *time.Location) (Timing, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%.40q is not a cron expression (%w): %s", text, err, syntax)
 	}
+	// The library also accepts "@every 1h" and a prefix "TZ=". The file has fields of its own for those.
 	matching, ok := parsed.(*cron.SpecSchedule)
 	if !ok || strings.Contains(text, "TZ=") {
 		return nil, fmt.Errorf("%.40q is not a cron expression: %s; every and time_zone are fields of their own", text, syntax)
@@ -53,7 +55,7 @@ func NewCalendar(text string, zone *time.Location) (Timing, error) {
 	if matching.Next(time.Now().UTC()).IsZero() {
 		return nil, errors.New("is never due: there is no such day")
 	}
-	const hours = 1<<24 - 1
+	const hours = 1<<24 - 1 // matching.Hour has one bit for each hour, and flags above those.
 	fields := strings.Fields(text)
 	return &calendar{
 		text: text, zone: zone, matching: matching,
@@ -90,7 +92,7 @@ func (c *calendar) Next(after time.Time) time.Time {
 	}
 }
 
-// wall returns what clocks show, as a time in UTC.
+// wall returns the wall time at t: what the clocks of the zone show, written as if it were UTC.
 func (c *calendar) wall(t time.Time) time.Time {
 	_, offset := t.In(c.zone).Zone()
 	return t.UTC().Add(time.Duration(offset) * time.Second)
@@ -118,7 +120,7 @@ func (c *calendar) slots(wall time.Time) []time.Time {
 	return slots
 }
 
-// offsets returns how much clocks are ahead of UTC the day before and the day after.
+// offsets returns how far the zone's clocks are ahead of UTC a day before a time, and a day after it.
 func (c *calendar) offsets(wall time.Time) (early, late time.Duration) {
 	_, before := wall.Add(-24 * time.Hour).In(c.zone).Zone()
 	_, after := wall.Add(24 * time.Hour).In(c.zone).Zone()

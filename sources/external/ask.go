@@ -25,7 +25,8 @@ const (
 	maxAnswerBytes = 64 << 10
 )
 
-// Endpoint is an outside recommender. Either of its methods can be External.Ask.
+// Endpoint is the HTTP server of an outside recommender, which advises Tidemark on the size of services (containers of workloads). AskJSON
+// and AskTiDB speak two different protocols, and either can be used as External.Ask.
 type Endpoint struct {
 	URL *url.URL
 	// Client sends the requests. By default it is http.DefaultClient. If it has a Transport, which may add a login, redirects are
@@ -35,7 +36,10 @@ type Endpoint struct {
 
 // AskJSON asks with GET URL?service=prod/orders. The answer is an object such as
 // {"cpu": "1500m", "memory": "4Gi", "replicas": 3, "message": "Black Friday"}; what it leaves out stays as it is. Amounts may
-// also be numbers of cores and bytes. For a service with groups, the answer is such as {"extra_replicas": 2}.
+// also be numbers of cores and bytes.
+//
+// A service may be scaled by a group instead, which is a set of extra replicas beside its own. The answer is then the number of replicas
+// in the group, such as {"extra_replicas": 2}.
 func (e Endpoint) AskJSON(ctx context.Context, service string) (recommender.Advice, error) {
 	const example = `{"cpu": "2", "memory": "8Gi", "replicas": 3}`
 	var answer struct {
@@ -55,7 +59,7 @@ func (e Endpoint) AskJSON(ctx context.Context, service string) (recommender.Advi
 		return recommender.Advice{}, errors.New("the answer has both a size and extra_replicas: a service with groups keeps its size")
 	case isGiven(answer.ExtraReplicas):
 		return groupAdvice(answer.ExtraReplicas, answer.Message)
-	case !hasSize: // 0 replicas do not ask to remove the service
+	case !hasSize: // That includes "replicas": 0, which is not taken as advice to remove the service.
 		return recommender.Advice{}, errors.New("the answer recommends nothing: it should be like " + example)
 	default:
 		return recommender.Advice{Time: time.Now(), Size: advised, Message: answer.Message}, nil
@@ -89,7 +93,7 @@ func (e Endpoint) AskTiDB(ctx context.Context, service string) (recommender.Advi
 		return recommender.Advice{}, errors.New("the answer recommends nothing: it should be like " + example)
 	}
 	if count, err := strconv.ParseInt(string(answer.RecommendedReplicas), 10, 32); err == nil && count < 0 {
-		answer.RecommendedReplicas = json.RawMessage("0") // as the operator reads it
+		answer.RecommendedReplicas = json.RawMessage("0") // The TiDB operator treats a negative count as 0 too.
 	}
 	return groupAdvice(answer.RecommendedReplicas, "")
 }
@@ -99,6 +103,7 @@ func isGiven(value json.RawMessage) bool {
 	return len(value) > 0 && string(value) != "null" && strings.Trim(string(value), `" `) != ""
 }
 
+// groupAdvice returns the advice that a service's group should have count replicas.
 func groupAdvice(count json.RawMessage, message string) (recommender.Advice, error) {
 	advised, err := parseSize(nil, nil, count)
 	if err != nil {
@@ -121,7 +126,7 @@ func (e Endpoint) get(ctx context.Context, query url.Values, example string, ans
 	client.Transport = httpguard.New(client.Transport, httpguard.Limits{Bytes: maxAnswerBytes, Time: askTimeout, Redirects: httpguard.RedirectsFor(e.URL)})
 	response, err := client.Do(request)
 	if failure, ok := errors.AsType[*url.Error](err); ok {
-		return failure.Err // the URL may hold a key, and every viewer can read the status
+		return failure.Err // Leave out the URL. It may hold an API key, and this error is shown to everybody who views the status.
 	}
 	if err != nil {
 		return err

@@ -26,21 +26,24 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// External asks an outside recommender about each service and saves its advice to ClickHouse, where the rule `external` reads it.
-// Services whose advice has changed are evaluated at once.
+// External asks an outside recommender about the size of each service, which is one container of a workload. It saves the advice to
+// ClickHouse, where the server reads it for the services whose policy has the rule `external`. If the advice for a service has changed, the
+// server is asked to evaluate that service at once.
 type External struct {
 	Server tidemarkv1.RecommendationServiceClient
 	Tables interface {
 		SaveAdvice(ctx context.Context, advice []model.Advice) error
 	}
 	// Ask asks about one service; the methods of an Endpoint are such functions.
-	Ask      func(ctx context.Context, service string) (recommender.Advice, error)
-	Services *tidemarkv1.Filter // whom to ask about; a sidecar must be named with its colon, or by AllContainers
+	Ask func(ctx context.Context, service string) (recommender.Advice, error)
+	// Services selects the services to ask about. A sidecar, whose name is like prod/web:proxy, is selected only by a pattern with a colon,
+	// or by AllContainers.
+	Services *tidemarkv1.Filter
 	Interval time.Duration
 	Logger   *slog.Logger
 	Monitor  *monitor.Monitor // optional
 
-	advised map[string]size.Size
+	advised map[string]size.Size // the last saved advice for each service
 }
 
 // Run works until the context ends.
@@ -49,9 +52,12 @@ func (e *External) Run(ctx context.Context) {
 	poll.Repeat(ctx, e.Interval, e.Logger, poll.Monitored(e.Monitor, "advice", e.askAll))
 }
 
-// askAll asks about every service once. Slow or invalid answers do not delay other services.
+// askAll asks about every service once. Slow or invalid answers do not delay other services. The questions run in parallel, and one
+// goroutine saves the answers in batches as they arrive.
 func (e *External) askAll(ctx context.Context) error {
 	var services []string
+	// A group is a set of extra replicas beside a service's own. Advice for a group is useless if the service's policy has none, which is
+	// known once the service has been evaluated (its revision is above 0).
 	hasNoGroups := map[string]bool{}
 	err := poll.List(ctx, e.Server, e.Services, func(r *tidemarkv1.Recommendation) {
 		if e.wants(r) {
@@ -72,7 +78,7 @@ func (e *External) askAll(ctx context.Context) error {
 	work.Go(func() error { return e.saveAll(ctx, answers) })
 
 	var failed atomic.Int64
-	var unused atomic.Pointer[error]
+	var useless atomic.Pointer[error]
 	var questions errgroup.Group
 	questions.SetLimit(32)
 	for _, service := range services {
@@ -83,7 +89,7 @@ func (e *External) askAll(ctx context.Context) error {
 				return fmt.Errorf("%s: %w", service, err)
 			}
 			if advice.ForGroup && hasNoGroups[service] {
-				unused.Store(new(fmt.Errorf("the advice for %s changes nothing: it is the count of a group, and its policy has no groups", service)))
+				useless.Store(new(fmt.Errorf("the advice for %s changes nothing: it is the count of a group, and its policy has no groups", service)))
 			}
 			select {
 			case answers <- model.Advice{Service: service, Advice: advice}:
@@ -94,7 +100,7 @@ func (e *External) askAll(ctx context.Context) error {
 	}
 	if err := questions.Wait(); ctx.Err() == nil {
 		e.reportFailures(ctx, int(failed.Load()), len(services), err)
-		e.Monitor.SetWarning("groups", *cmp.Or(unused.Load(), new(error)))
+		e.Monitor.SetWarning("groups", *cmp.Or(useless.Load(), new(error))) // A nil error clears the warning.
 	}
 	close(answers)
 	return work.Wait()
@@ -147,6 +153,7 @@ func (e *External) saveAll(ctx context.Context, answers <-chan model.Advice) err
 	}
 }
 
+// save stores a batch of advice, and requests an evaluation of each service whose advice has changed.
 func (e *External) save(ctx context.Context, batch []model.Advice) error {
 	if len(batch) == 0 {
 		return nil

@@ -10,8 +10,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// quantity returns a JSON string or number as the text of a Kubernetes quantity, and "0" for a missing value. Numbers are often
-// computed, as in 0.30000000000000004, so they are rounded to some decimals, though never to 0.
+// quantity returns a JSON string or number as the text of a Kubernetes quantity, and "0" for a missing value. A recommender often computes
+// its numbers, as in 0.30000000000000004, so they are rounded to the given number of decimals. A number that is too small for those
+// decimals is left as it is, because 0 would mean that the answer has no such amount.
 func quantity(value json.RawMessage, decimals int) string {
 	var text string
 	if len(value) == 0 || json.Unmarshal(value, &text) == nil {
@@ -26,7 +27,7 @@ func quantity(value json.RawMessage, decimals int) string {
 	return string(value)
 }
 
-// parseSize reads the amounts of an answer. Numbers are cores and bytes.
+// parseSize reads the amounts in an outside recommender's answer. Plain numbers are cores and bytes. A missing amount is 0.
 func parseSize(cpu, memory, replicas json.RawMessage) (size.Size, error) {
 	millis, err := size.ParseCPU(quantity(cpu, 3))
 	if err != nil {
@@ -36,7 +37,7 @@ func parseSize(cpu, memory, replicas json.RawMessage) (size.Size, error) {
 	if err != nil {
 		return size.Size{}, fmt.Errorf(`"memory" in the answer: %w`, err)
 	}
-	count, err := strconv.ParseFloat(quantity(replicas, 6), 64)
+	count, err := strconv.ParseFloat(quantity(replicas, 6), 64) // Six decimals turn 2.9999999999 into 3, but leave 2.5 invalid.
 	if err != nil || count != math.Trunc(count) || count < 0 || count > float64(size.MaxReplicas) {
 		return size.Size{}, fmt.Errorf("the answer has %.40s replicas: it must be a whole number up to %d", replicas, size.MaxReplicas)
 	}

@@ -1,5 +1,7 @@
-// Package ingest is the sources' client of IngestService. It splits writes into calls that the server accepts, collects what the
-// server rejects, and reads lists page by page.
+// Package ingest is the client with which sources, the programs that collect data, write to the IngestService of Tidemark's server. It
+// splits writes into calls that the server accepts, collects what the server rejects, and reads lists page by page.
+//
+// All data is about a service, which is one container of a workload. An Allocation is the size that a service has, with its labels.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package ingest
@@ -23,7 +25,8 @@ import (
 // limit is how much one call carries at most.
 type limit struct{ items, bytes int }
 
-// SamplesPerCall is high because each call is an insert, which costs ClickHouse nearly the same with few samples.
+// SamplesPerCall is the most samples in one call. It is high because each call becomes one insert, and a small insert costs ClickHouse
+// nearly as much as a large one.
 const SamplesPerCall = 100_000
 
 var (
@@ -55,7 +58,7 @@ func (r Rejections) Warning(what string) error {
 	return fmt.Errorf("the server rejects %s of %q: %s", what, r[0].Service, r[0].Message)
 }
 
-// WriteSamples stores measurements and signals.
+// WriteSamples stores measurements of usage, and events such as OOM kills.
 func (c Client) WriteSamples(ctx context.Context, samples []model.Sample) (Rejections, error) {
 	messages := make([]*tidemarkv1.Sample, len(samples))
 	for i, sample := range samples {
@@ -66,7 +69,8 @@ func (c Client) WriteSamples(ctx context.Context, samples []model.Sample) (Rejec
 	})
 }
 
-// WriteSettings stores how much memory engines are configured to use.
+// WriteSettings stores how much memory the programs in containers are configured to use, as with -Xmx. The API takes settings in the same
+// call as samples, but lists their rejections in a field of their own.
 func (c Client) WriteSettings(ctx context.Context, settings []model.Setting) (Rejections, error) {
 	messages := make([]*tidemarkv1.MemorySetting, len(settings))
 	for i, setting := range settings {
@@ -78,7 +82,7 @@ func (c Client) WriteSettings(ctx context.Context, settings []model.Setting) (Re
 	})
 }
 
-// WriteUsage stores history, by service.
+// WriteUsage stores past usage, by service. Each slot summarizes ten minutes.
 func (c Client) WriteUsage(ctx context.Context, usage map[string][]recommender.Slot) (Rejections, error) {
 	var messages []*tidemarkv1.UsageSlot
 	for service, slots := range usage {
@@ -106,7 +110,7 @@ func (c Client) WriteUrgentSizes(ctx context.Context, sizes []*tidemarkv1.Alloca
 	})
 }
 
-// Check returns an error if the server takes no writes from this client, as when its token has another role.
+// Check returns an error if the server takes no writes from this client, as when its token lacks the permission. It sends an empty write.
 func (c Client) Check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
@@ -137,10 +141,10 @@ func (c Client) ListSizes(ctx context.Context, since time.Time, visit func([]*ti
 	}
 }
 
-// FindNodeLabels asks by which node label the policy divides each of some DaemonSets into node pools. The result is by service. For most
-// DaemonSets, the policy names no label.
+// FindNodeLabels asks the server which node label divides each of the given DaemonSets into node pools that are sized separately. The
+// DaemonSet's policy may name such a label, though most do not. The result is by service.
 func (c Client) FindNodeLabels(ctx context.Context, daemonSets []*tidemarkv1.Allocation) (map[string]string, error) {
-	const perCall = 40 // The labels of each may take 64 KiB.
+	const perCall = 40 // The labels of one DaemonSet may take 64 KiB, and a call has to fit into a gRPC message.
 	ctx, cancel := context.WithTimeout(ctx, poll.CallTimeout)
 	defer cancel()
 	found := map[string]string{}
@@ -166,11 +170,12 @@ type item interface {
 // write sends items in as many calls as the limit requires, and returns the rejections of all calls. The argument what names the items in
 // errors.
 func write[Item item](
-	ctx context.Context, what string, items []Item, most limit, call func(context.Context, []Item) (response, error),
+	ctx context.Context, what string, items []Item, perCall limit, call func(context.Context, []Item) (response, error),
 ) (Rejections, error) {
 	var rejections Rejections
 	for begin, end := 0, 0; begin < len(items); begin = end {
-		for bytes := 0; end < min(len(items), begin+most.items) && bytes < most.bytes; end++ {
+		// Extend the batch items[begin:end] until it reaches one of the two limits.
+		for bytes := 0; end < min(len(items), begin+perCall.items) && bytes < perCall.bytes; end++ {
 			bytes += proto.Size(items[end])
 		}
 		calling, cancel := context.WithTimeout(ctx, poll.CallTimeout)

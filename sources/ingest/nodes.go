@@ -31,7 +31,9 @@ var ErrNotReady = errors.New("the cluster has not been read")
 // NodeReporter regularly sends the nodes that a source sees, with their pods, to the server, which estimates from them how many nodes could
 // be saved. No recommendation depends on them, so a failure is at most a warning.
 type NodeReporter struct {
-	Source        string
+	Source string // the name of the program that reports
+	// FromAPIServer says that the source reads Kubernetes itself, and not Prometheus. Of two reports of a cluster, the server prefers
+	// such a one.
 	FromAPIServer bool
 	// Read returns the nodes of one or more clusters with all their pods, and sentences about what it cannot see.
 	Read    func(context.Context) (nodes []nodepool.Node, notes nodepool.Notes, err error)
@@ -42,8 +44,9 @@ type NodeReporter struct {
 
 // Run reports until the context ends.
 func (r *NodeReporter) Run(ctx context.Context) {
-	pause, backoff := time.Second, firstNodesPause
-	wasRefused, hasFailed := false, false
+	// pause is the wait before the next report, and nextPause is the wait after that one.
+	pause, nextPause := time.Second, firstNodesPause
+	wasRefused, lastFailed := false, false
 	for {
 		select {
 		case <-time.After(pause):
@@ -56,21 +59,21 @@ func (r *NodeReporter) Run(ctx context.Context) {
 			continue
 		}
 		if status.Code(err) == codes.PermissionDenied {
-			// The token is limited to some tenants, and may not write nodes. That is a valid setup and needs no warning. The reporter keeps
-			// trying, because the token may be changed.
+			// The source's token is limited to some namespaces, and may not write nodes. That is a valid setup and needs no warning. The
+			// reporter keeps trying, because the token may be changed.
 			if !wasRefused {
 				r.Logger.InfoContext(ctx, "node pools are not recorded: that needs a token for all namespaces", "answer", err)
 			}
-			wasRefused, backoff, err = true, nodesInterval, nil
+			wasRefused, nextPause, err = true, nodesInterval, nil
 		}
 		// A first failure only leads to an early retry. The server may just be restarting, and a warning would stay for minutes after that.
-		if err != nil && !hasFailed {
-			backoff = firstNodesPause
+		if err != nil && !lastFailed {
+			nextPause = firstNodesPause
 		} else {
 			r.Monitor.SetWarning("node pools", err)
 		}
-		hasFailed = err != nil
-		pause, backoff = backoff, min(2*backoff, nodesInterval)
+		lastFailed = err != nil
+		pause, nextPause = nextPause, min(2*nextPause, nodesInterval)
 	}
 }
 
@@ -84,8 +87,8 @@ func (r *NodeReporter) report(ctx context.Context) error {
 	var failure error
 	for _, request := range poolapi.EncodeClusters(nodes) {
 		request.Source, request.FromApiServer = model.ValidText(r.Source, model.MaxNameLength), r.FromAPIServer
-		own := notes[request.GetCluster()]
-		for _, note := range own[:min(len(own), poolapi.MaxNotes)] {
+		clusterNotes := notes[request.GetCluster()]
+		for _, note := range clusterNotes[:min(len(clusterNotes), poolapi.MaxNotes)] {
 			request.Notes = append(request.Notes, model.ValidText(note, poolapi.MaxNoteLength))
 		}
 		if err := r.Save(ctx, request); err != nil { // The other clusters are still saved.

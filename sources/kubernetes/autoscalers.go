@@ -15,16 +15,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file describes the HorizontalPodAutoscaler of a workload to the server, in labels of the workload's services. The labels also say
-// how few replicas the workload could have, given its PodDisruptionBudgets and its spread over zones.
+// This file describes the HorizontalPodAutoscaler of a workload to Tidemark's server, in labels of the workload's services. A service is
+// one container of a workload, with all its replicas. The labels also say how few replicas the workload could have, given its
+// PodDisruptionBudgets and its spread over zones.
 
 // autoscaler is a HorizontalPodAutoscaler.
 type autoscaler struct {
 	kube.Autoscaler
 
-	ref, target kube.Ref
+	ref, target kube.Ref // the autoscaler itself, and the workload that it scales
 }
 
+// stripAutoscaler reduces a HorizontalPodAutoscaler to the fields that the source needs, so that its informer takes little memory.
 func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *autoscaler {
 	scaled := o.Spec.ScaleTargetRef
 	target := c.ref(o, operator.KindOf(scaled.APIVersion, scaled.Kind), scaled.Name)
@@ -32,20 +34,23 @@ func (c *Config) stripAutoscaler(o *autoscalingv2.HorizontalPodAutoscaler) *auto
 }
 
 // autoscalersOfWorkload returns the autoscalers of a workload.
-func (c *cluster) autoscalersOfWorkload(ref kube.Ref) (autoscalers []kube.Autoscaler) {
-	for own := range c.autoscalersOf[ref] {
-		autoscalers = append(autoscalers, c.autoscalers[own].Autoscaler)
+func (c *cluster) autoscalersOfWorkload(workload kube.Ref) (autoscalers []kube.Autoscaler) {
+	for autoscalerRef := range c.autoscalersOf[workload] {
+		autoscalers = append(autoscalers, c.autoscalers[autoscalerRef].Autoscaler)
 	}
 	return autoscalers
 }
 
-// autoscalerLabelsLocked returns the labels that describe the autoscalers of a workload's container. While the watch of autoscalers is not
-// up to date, the previous labels stay.
+// autoscalerLabelsLocked returns the labels that describe the autoscalers of a workload's container. replicas are the workload's pods, and
+// previous are the labels that the service was last reported with. Those labels stay while the watch of autoscalers is not current, which
+// means that it lags or is forbidden.
 func (s *source) autoscalerLabelsLocked(ref kube.Ref, replicas []*replica, container string, previous map[string]string) map[string]string {
 	if s.stateLocked(ref.Namespace, autoscalersResource) != current {
 		return kube.PreviousAutoscalerLabels(previous)
 	}
 	autoscalers := s.cluster.autoscalersOfWorkload(ref)
+	// The labels have the details of only a single autoscaler, so the needed replicas do not matter if there are several. The previous
+	// number stays until both the budgets and the placement of a pod (its labels and its spread) are known.
 	if len(autoscalers) == 1 {
 		autoscalers[0].NeededReplicas = int32(labelname.ReadAutoscaler(previous).NeededReplicas)
 		if s.needs != nil && len(replicas) > 0 && replicas[0].placement != nil {
@@ -55,9 +60,10 @@ func (s *source) autoscalerLabelsLocked(ref kube.Ref, replicas []*replica, conta
 	return kube.AutoscalerLabels(autoscalers, container, previous)
 }
 
-// replicaNeeds are the facts that tell how few replicas a workload may have. They are read with each report of the nodes.
+// replicaNeeds are the facts that tell how few replicas a workload may have. They are read whenever the source sends the nodes
+// to the server, every few minutes.
 type replicaNeeds struct {
-	zones   int32
+	zones   int32                   // how many zones the cluster's nodes are in
 	budgets map[string][]budgetNeed // by namespace
 }
 
@@ -67,14 +73,17 @@ type budgetNeed struct {
 	replicas int32
 }
 
+// addBudget records the fewest replicas that are more than a budget's minAvailable, so that one pod can be evicted. For example, a
+// minAvailable of 2 needs 3 replicas, and one of 75% needs 4.
 func (n *replicaNeeds) addBudget(budget *policyv1.PodDisruptionBudget) {
 	selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
 	if err != nil || budget.Spec.MinAvailable == nil {
 		return // A maxUnavailable allows the same with any number of replicas.
 	}
-	const most = 1000 // 100 % is never satisfied.
+	// With a minAvailable of 100%, no number of replicas allows an eviction, so the search needs an end.
+	const maxReplicas = 1000
 	need := budgetNeed{selector, 1}
-	for ; need.replicas < most; need.replicas++ {
+	for ; need.replicas < maxReplicas; need.replicas++ {
 		available, err := intstr.GetScaledValueFromIntOrPercent(budget.Spec.MinAvailable, int(need.replicas), true)
 		if err == nil && available < int(need.replicas) {
 			break

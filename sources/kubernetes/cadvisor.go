@@ -84,9 +84,9 @@ type measurement struct {
 	cpuCounters
 
 	rss, workingSet, activeFile, usage, cache, swap, memoryLimit float64
-	periodSeconds                                                float64
+	periodSeconds                                                float64 // the length of a CFS period, to which a CPU quota applies
 
-	// Counters.
+	// These are counters, which only rise while the cgroup exists.
 	oomEvents, memoryWaitSeconds, ioWaitSeconds, reads, readBytes          float64
 	memoryStallSeconds, ioStallSeconds, systemSeconds, writes, majorFaults float64
 }
@@ -99,6 +99,7 @@ type cpuCounters struct {
 	cpuSeconds, waitingSeconds, stalledSeconds, periods, throttledPeriods float64
 }
 
+// set records one line of a scrape. Where cAdvisor has several lines of a series for one cgroup, their values are added up.
 func (m *measurement) set(s series, value float64) {
 	m.has |= s
 	switch s {
@@ -119,7 +120,7 @@ func (m *measurement) set(s series, value float64) {
 	case stalledSeries:
 		m.stalledSeconds = value
 	case cpuPeriodSeries:
-		m.periodSeconds = value / 1e6
+		m.periodSeconds = value / 1e6 // The series is in microseconds.
 	case periodsSeries:
 		m.periods = value
 	case throttledSeries:
@@ -143,20 +144,20 @@ func (m *measurement) set(s series, value float64) {
 	case writesSeries:
 		m.writes += value // per device
 	case majorFaultsSeries:
-		m.majorFaults = value // twice, for the scopes container and hierarchy
+		m.majorFaults = value // The same count comes twice, for the scopes container and hierarchy, so it is not added up.
 	case readsSeries:
 		m.reads += value // per device
 	case readBytesSeries:
 		m.readBytes += value
-	default: // it only matters that it is there
+	default: // Of the CPU quota, it only matters that the series exists.
 	}
 }
 
 // isDead reports whether the cgroup is what is left of a container that has ended.
 func (m *measurement) isDead() bool { return m.has.includes(workingSetSeries) && m.workingSet == 0 }
 
-// canBeThrottled reports whether a CPU limit is enforced. It is not if the container has CPUs of its own, or the kubelet sets no
-// quotas. cAdvisor then shows a period without a quota, and counts no periods.
+// canBeThrottled reports whether a container's CPU limit is enforced by a CFS quota. It is not enforced if the container has exclusive
+// CPUs, or if the kubelet is configured to set no quotas. cAdvisor then shows a period without a quota, and counts no periods.
 func (m *measurement) canBeThrottled(cpuLimit int64) bool {
 	if cpuLimit <= 0 {
 		return false
@@ -164,11 +165,16 @@ func (m *measurement) canBeThrottled(cpuLimit int64) bool {
 	if m.has.includes(cpuQuotaSeries) || !m.has.includes(cpuPeriodSeries) {
 		return true
 	}
-	return m.periods > 0 // The runtime's own metrics have no quotas at all.
+	// A kubelet may take these series from the container runtime instead of measuring by itself, and then never shows a quota. So the count
+	// of periods decides: the kernel counts them only under a quota.
+	return m.periods > 0
 }
 
-// memory returns the bytes that the kernel cannot reclaim: anonymous memory, and whatever else is in use besides the page cache, such as
-// shared memory. Without the series of active files, shared memory cannot be told from the page cache, and counts as page cache.
+// memory returns the bytes that are reported as the container's memory usage: anonymous memory (RSS), and whatever else is in use besides
+// the page cache, such as shared memory. That is the working set minus the active page cache.
+//
+// Without the series of active files, shared memory cannot be told from the page cache, so only the RSS counts. If there is no RSS either,
+// the result is the whole working set, which includes active page cache.
 func (m *measurement) memory() int64 {
 	if !m.has.includes(activeFileSeries) && m.rss > 0 {
 		return int64(m.rss)
@@ -185,7 +191,8 @@ func (m *measurement) private() int64 {
 	return int64(m.rss)
 }
 
-// unreclaimable is like memory, but never counts the page cache, which fills any limit without harm.
+// unreclaimable returns the bytes by which to judge whether an OOM kill is near. It differs from memory only if both the RSS and the series
+// of active files are missing. It is then 0 instead of the working set, whose page cache fills any limit without harm.
 func (m *measurement) unreclaimable() int64 {
 	if !m.has.includes(activeFileSeries) {
 		return int64(m.rss)
@@ -203,9 +210,11 @@ func (m *measurement) total() int64 {
 
 // pageCache returns the bytes that are in use in addition to m.memory(), and whether that amount is known.
 //
-// For a pod without persistent data, only the active part of the cache counts in two cases. The first is that the series of active files is
-// missing: the amount then includes shared memory, so the recommender leaves room for it in every service. The second is that an autoscaler
-// scales by memory, since that reads the working set, which has only the active part.
+// It is normally the whole page cache. For a pod without persistent data, only the active part of the cache counts in two cases.
+//
+// The first case is that the series of active files is missing. Shared memory is then hidden in this amount, and cannot be reclaimed. So
+// the recommender leaves room for the amount even if the pod has no data to cache, and inactive cache would inflate the size. The second
+// case is that an autoscaler scales by memory. It reads the working set, which includes only the active part.
 func (m *measurement) pageCache(facts kube.PodFacts, autoscalers []kube.Autoscaler, container string) (bytes int64, known bool) {
 	total := m.total()
 	countsOnlyActive := !m.has.includes(activeFileSeries) || kube.ReadsMemory(autoscalers, container)
@@ -215,10 +224,12 @@ func (m *measurement) pageCache(facts kube.PodFacts, autoscalers []kube.Autoscal
 	return max(0, total-m.memory()), total > 0
 }
 
-// loadSince returns what has happened since an earlier measurement.
-func (m *measurement) loadSince(before *measurement, limit int64) kube.DiskLoad {
+// loadSince returns how much the counters of disk I/O, waiting and CPU have risen since an earlier measurement. The caller detects
+// thrashing from that: a container near its memory limit that reads the same data from disk again and again.
+func (m *measurement) loadSince(before *measurement, memoryLimit int64) kube.DiskLoad {
 	return kube.DiskLoad{
-		Seconds: m.time.Sub(before.time).Seconds(), UsageBytes: m.total(), LimitBytes: limit, CPUSeconds: m.cpuSeconds - before.cpuSeconds,
+		Seconds: m.time.Sub(before.time).Seconds(), UsageBytes: m.total(), LimitBytes: memoryLimit,
+		CPUSeconds:        m.cpuSeconds - before.cpuSeconds,
 		MemoryWaitSeconds: m.memoryWaitSeconds - before.memoryWaitSeconds, IOWaitSeconds: m.ioWaitSeconds - before.ioWaitSeconds,
 		MemoryStallSeconds: m.memoryStallSeconds - before.memoryStallSeconds, IOStallSeconds: m.ioStallSeconds - before.ioStallSeconds,
 		SystemSeconds: m.systemSeconds - before.systemSeconds, Reads: m.reads - before.reads, ReadBytes: m.readBytes - before.readBytes,
@@ -235,7 +246,8 @@ func (m *measurement) cpuSince(before *cpuCounters) (kube.CPULoad, bool) {
 		}
 		return increase / m.time.Sub(before.time).Seconds()
 	}
-	// The kernel counts periods only while a container is active, so the throttled share of them says nothing about wall time.
+	// Throttling is the time of the throttled periods as a share of wall time. Their share of all counted periods would be too high,
+	// because the kernel counts periods only while a container is active.
 	period := cmp.Or(m.periodSeconds, kube.DefaultCPUPeriod.Seconds())
 	load := kube.CPULoad{
 		From: before.time, To: m.time, Cores: rate(cpuSeries, m.cpuSeconds-before.cpuSeconds),

@@ -28,8 +28,13 @@ func (x index[K, V]) remove(key K, value V) {
 	}
 }
 
-// cluster is the source's picture of the cluster: the objects of all informers, with indexes that link them. An event only updates this
-// picture and marks the affected workloads as changed. source.refreshLocked later computes their services again.
+// cluster is the source's cache of the cluster: the objects of all informers, with indexes that link them. An event only updates this cache
+// and marks the affected workloads as changed. source.refreshLocked later computes again what is reported of those workloads: their
+// services, of which there is one for each container.
+//
+// A pod is one version of a Pod, and a replica is the latest version together with what was learned from earlier ones. Likewise, a node is
+// one version of a Node, and a kubelet is the latest version together with the state of the scrapes of its metrics. A controller is a
+// Deployment, ReplicaSet, StatefulSet, DaemonSet, CronJob or Job.
 type cluster struct {
 	replicas    map[string]*replica // by the pod's UID
 	controllers map[kube.Ref]*controller
@@ -37,22 +42,23 @@ type cluster struct {
 	kubelets    map[string]*kubelet // by node
 	resources   map[kube.Ref]*customResource
 	configMaps  map[kube.Ref]*configMap
-	unread      map[kube.Ref]time.Time // ConfigMaps that containers wait for, and since when
-	namespaces  map[string]kube.TeamSettings
+	unread      map[kube.Ref]time.Time       // ConfigMaps that containers wait for, and since when
+	namespaces  map[string]kube.TeamSettings // what teams have configured for Tidemark on each Namespace
 
 	replicasOf    index[kube.Ref, *replica] // by direct controller
 	replicasOn    index[string, *replica]   // by node
-	replicasWith  index[kube.Ref, *replica] // by the ConfigMaps and custom resources that may configure their engines
-	replicaSetsOf index[kube.Ref, kube.Ref]
-	jobsOf        index[kube.Ref, kube.Ref]
-	autoscalersOf index[kube.Ref, kube.Ref]
+	replicasWith  index[kube.Ref, *replica] // by the ConfigMaps and custom resources that may configure their memory, as with -Xmx
+	replicaSetsOf index[kube.Ref, kube.Ref] // by owner
+	jobsOf        index[kube.Ref, kube.Ref] // by owner
+	autoscalersOf index[kube.Ref, kube.Ref] // by the workload that they scale
 	templateUsers index[kube.Ref, kube.Ref] // custom resources, by the Deployment that has their pod template
 
+	// A workload that runs Jobs is reported with no replicas only once it has had no pod for some minutes (minSleep).
 	lastRun map[kube.Ref]time.Time // when a job of a workload last ended
 	pausing map[kube.Ref]bool      // workloads whose last job ended less than minSleep ago
 
 	changed           map[kube.Ref]time.Time // workloads whose services are not up to date, and their last change
-	changedNamespaces map[string]bool
+	changedNamespaces map[string]bool        // namespaces in which the settings of a team may have changed
 }
 
 func newCluster() *cluster {
@@ -67,7 +73,8 @@ func newCluster() *cluster {
 	}
 }
 
-// handle applies an event of an informer to the cluster. before is nil for a new object, and after is nil for a deleted one.
+// handle applies an event of an informer to the cluster. before is nil for a new object, and after is nil for a deleted one. The first
+// switch takes the old version out of the cache, and the second one puts the new version in.
 func (s *source) handle(before, after any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,7 +84,9 @@ func (s *source) handle(before, after any) {
 		if next, ok := after.(*pod); !ok || next.uid != o.uid {
 			c.removePod(o.uid)
 		}
-	case endedPod: // A deletion has the pod's last state, which may be the first to show that the pod has ended.
+	// An endedPod is only the UID of a Job's pod that has finished. It can be here although the pod is still in the cache, because a
+	// deletion carries the pod's last state, which may be the first to show that the pod has ended.
+	case endedPod:
 		c.removePod(string(o))
 	case *controller:
 		c.markChanged(o.ref)
@@ -109,7 +118,7 @@ func (s *source) handle(before, after any) {
 		s.needConfigMapsLocked(o)
 	case *controller:
 		c.controllers[o.ref] = o
-		o.link.startWatch()
+		o.link.startWatch() // If it belongs to an operator's custom resource, that kind has to be watched from now on.
 		if o.ref.Kind == jobKind {
 			c.addJob(o)
 		} else if o.owner.Kind != "" {
@@ -132,6 +141,8 @@ func (s *source) handle(before, after any) {
 	s.metrics.pods.Set(float64(len(c.replicas)))
 }
 
+// setNode stores a version of a node. The services on the node depend on which node autoscaler may drain it (evictor), on its allocatable
+// resources and on its labels. So their workloads are marked if one of these has changed.
 func (c *cluster) setNode(n *node) {
 	previous := &node{}
 	if k := c.kubelets[n.name]; k != nil {
@@ -155,7 +166,7 @@ func (c *cluster) evictorOf(r *replica) string {
 	return ""
 }
 
-// hasDataOn reports whether a pod with data runs on a node.
+// hasDataOn reports whether a stateful pod runs on a node: one of a StatefulSet or an operator, or one with a persistent volume.
 func (c *cluster) hasDataOn(node string) bool {
 	if node == "" {
 		return false
@@ -168,7 +179,8 @@ func (c *cluster) hasDataOn(node string) bool {
 	return false
 }
 
-// setPod stores a version of a pod, and returns the signals that it shows for the first time, such as an OOM kill.
+// setPod stores a version of a pod. It returns the signals that this version shows for the first time. A signal is an event that the server
+// has to evaluate at once, such as an OOM kill.
 func (c *cluster) setPod(p *pod) []*signal {
 	r := c.replicas[p.uid]
 	if r == nil {
@@ -184,11 +196,13 @@ func (c *cluster) setPod(p *pod) []*signal {
 	for _, ref := range p.configsOf() {
 		c.replicasWith.add(ref, r)
 	}
-	p.link.startWatch()
+	p.link.startWatch() // If it belongs to an operator's custom resource, that kind has to be watched from now on.
 	c.markChanged(p.controller.Ref)
 	for i, container := range p.containers {
 		if k := c.kubelets[p.node]; k != nil && container.reported.HasMoreCPU(r.containers[i].reported.CPU()) {
-			k.scrapeFastForCPU(0) // The container has got more CPU. Find out soon whether that is enough.
+			// The container's CPU has been raised. Scrape its node more often for a while, to find out soon whether that is enough. Such
+			// scrapes are rationed, and the 0 lets this case use up the node's whole ration.
+			k.scrapeFastForCPU(0)
 		}
 	}
 	signals := r.update(p, time.Now())
@@ -205,14 +219,17 @@ func (c *cluster) removePod(uid string) {
 			c.replicasWith.remove(ref, r)
 		}
 		c.markChanged(r.controller.Ref)
-		if r.job != nil && r.live { // The job has run until now, also if setPod is about to add the pod again.
+		// The pod of a Job was running until now, so record now as the end of the workload's last run. If setPod is only replacing the pod
+		// with a newer version, that does no harm: a later call moves the time on.
+		if r.job != nil && r.live {
 			c.endRun(r.job.owner.Ref, time.Now())
 		}
 	}
 }
 
-// markChanged marks the workload of a controller as changed. It also marks the workloads that depend on the controller: the one of which it
-// is a copy for canary releases, and the custom resources that take their pod template from it.
+// markChanged marks the workload of a controller as changed. It also marks the workloads that depend on the controller. If a tool for
+// canary releases has copied the Deployment web to web-primary, a change of the copy marks web. A change of a Deployment also marks the
+// custom resources that take their pod template from it.
 func (c *cluster) markChanged(controller kube.Ref) {
 	if ref, ok := c.workloadOf(controller); ok {
 		c.changed[ref] = time.Now()
@@ -225,6 +242,8 @@ func (c *cluster) markChanged(controller kube.Ref) {
 	}
 }
 
+// workloadOf returns the workload to which the pods of a controller belong, such as the Deployment of a ReplicaSet, and false if they
+// belong to none.
 func (c *cluster) workloadOf(controller kube.Ref) (kube.Ref, bool) {
 	return kube.WorkloadOf(controller, func(ref kube.Ref) (kube.Ref, bool) {
 		if set := c.controllers[ref]; set != nil && set.owner.Kind != "" {
@@ -243,7 +262,7 @@ func (c *cluster) workloadOfReplica(r *replica) kube.Ref {
 	return ref
 }
 
-// liveReplicas returns the live pods of a workload, oldest first.
+// liveReplicas returns the pods of a workload that have neither finished nor are being deleted, oldest first.
 func (c *cluster) liveReplicas(ref kube.Ref) []*replica {
 	replicas := slices.Collect(maps.Keys(c.replicasOf[ref]))
 	children := c.replicaSetsOf[ref]
@@ -270,7 +289,10 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	w := &kube.Workload{Ref: ref, UID: top.uid, Labels: kube.Labels(ref.Kind, top.labels), Replicas: top.replicas, OptedOut: top.optedOut}
 	w.MemorySetting, w.Team, w.Template = top.memorySetting, top.team, slices.Concat(top.template, top.templateInits)
 	w.SettingsInRequest, w.IsOwned = operator.BuiltInFor(ref.Kind).SettingsInRequest(), top.isOwned
-	if _, mayBeCopy := ref.Copy().Original(); mayBeCopy && c.controllers[ref.Copy()] != nil && c.controllers[ref.Copy()].isOwned && !top.isOwned {
+	// A tool for canary releases copies the template of a person's Deployment web to web-primary, and is the controller of that copy.
+	_, kindCanBeCopied := ref.Copy().Original()
+	copied := c.controllers[ref.Copy()]
+	if kindCanBeCopied && copied != nil && copied.isOwned && !top.isOwned {
 		w.CopiedTo = ref.Copy().Name
 	}
 	w.WantedReleases = c.wantedReleases(ref)
@@ -303,7 +325,12 @@ func (c *cluster) wantedReleases(ref kube.Ref) (names []string) {
 
 // customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, so the source needs no permission to read the
 // resource itself. It returns nil if the resource owns none of those.
+//
+// An owner is "watched" if it is of a built-in kind, such as a Deployment. Such an owner would have its own entry in c.controllers, so what
+// it has left behind does not count here. If a resource was deleted and created again, its objects may name two UIDs for a while. The
+// highest is taken, only so that the result does not depend on the order of a map.
 func (c *cluster) customController(ref kube.Ref) *controller {
+	// The label LabelsMissing tells the server that the resource's own labels are unknown.
 	top := &controller{ref: ref, labels: map[string]string{model.LabelsMissing: model.LabelsOfCustomResource}}
 	for name := range c.replicaSetsOf[ref] {
 		if set := c.controllers[name]; !set.owner.watched {

@@ -26,8 +26,9 @@ import (
 
 // A ConfigMap may hold the memory setting of an engine (the program in a container), such as shared_buffers of PostgreSQL.
 //
-// The source watches only the names and versions of ConfigMaps. It reads the data of one when a container refers to it, and again when it
-// has changed. Separate workers do that, so that no informer and no OOM kill waits for a text to be parsed.
+// The source watches only the names and versions of ConfigMaps. It reads the data of a ConfigMap when a container refers to it, and again
+// when the ConfigMap has changed. Separate workers do that, so that parsing a large file delays neither an informer nor the report of an
+// OOM kill.
 
 const (
 	configMapKind = "ConfigMap"
@@ -52,10 +53,10 @@ type configMap struct {
 
 // configMapRead is the result of reading some keys of one version of a ConfigMap.
 type configMapRead struct {
-	version  string
-	askedFor string   // the version that the informer showed when the read began; it may be older than version
-	keys     []string // sorted; nil for all
-	content  *engines.ConfigMap
+	version  string             // the resource version that was read
+	askedFor string             // the version that the informer showed when the read began; it may be older than version
+	keys     []string           // sorted; nil for all
+	content  *engines.ConfigMap // the memory settings that were found in those keys
 }
 
 // hasRead reports whether the given keys have been read from the newest version. nil stands for all keys.
@@ -63,10 +64,12 @@ func (m *configMap) hasRead(keys []string) bool {
 	if m.read == nil {
 		return false
 	}
+	// Resource versions cannot be ordered. A read that began while the informer showed m.version has got that version or a later one.
 	isNewest := m.read.version == m.version || m.read.askedFor == m.version
 	return isNewest && m.read.covers(keys)
 }
 
+// covers reports whether the read included all of the given keys. nil stands for all keys.
 func (r *configMapRead) covers(keys []string) bool {
 	if r.keys == nil {
 		return true
@@ -84,7 +87,8 @@ type configMapReader struct {
 }
 
 func newConfigMapReader(config *rest.Config) (*configMapReader, error) {
-	// The client knows both forms, as a server may answer with whole objects although it is asked for their metadata.
+	// The client can decode both whole ConfigMaps and their metadata alone, as a server may answer with whole objects although it is asked
+	// for their metadata.
 	types := runtime.NewScheme()
 	if err := errors.Join(corev1.AddToScheme(types), metav1.AddMetaToScheme(types)); err != nil {
 		return nil, err
@@ -106,6 +110,7 @@ func (r *configMapReader) request(namespace string, options metav1.ListOptions) 
 
 // metadataClient lists and watches ConfigMaps without their data.
 func (r *configMapReader) metadataClient(namespace string) watch.Client {
+	// The header asks for only the metadata, as protobuf or else as JSON, and accepts whole objects as the last choice.
 	accept := func(kind string) string {
 		return fmt.Sprintf("%[1]s;as=%[3]s;g=meta.k8s.io;v=v1,%[2]s;as=%[3]s;g=meta.k8s.io;v=v1,%[2]s", runtime.ContentTypeProtobuf, runtime.ContentTypeJSON, kind)
 	}
@@ -138,6 +143,7 @@ func (r *configMapReader) get(ctx context.Context, ref kube.Ref) (*corev1.Config
 	return &list.Items[i], nil
 }
 
+// configMap returns a reference to a ConfigMap in the pod's namespace.
 func (p *pod) configMap(name string) kube.Ref {
 	return kube.Ref{Cluster: p.controller.Cluster, Namespace: p.controller.Namespace, Kind: configMapKind, Name: name}
 }
@@ -150,7 +156,7 @@ func (s *source) setConfigMapLocked(listed *listedConfigMap) {
 	}
 	m := c.configMaps[listed.ref]
 	m.version = listed.version
-	if len(c.replicasWith[listed.ref]) == 0 {
+	if len(c.replicasWith[listed.ref]) == 0 { // No pod refers to it.
 		m.read = nil
 		return
 	}
@@ -172,6 +178,8 @@ func (s *source) needConfigMapsLocked(p *pod) {
 	}
 }
 
+// needConfigMapLocked queues a ConfigMap to be read, unless it does not exist, is queued already, or the keys have been read from its
+// newest version.
 func (s *source) needConfigMapLocked(ref kube.Ref, keys []string) {
 	c := s.cluster
 	if m := c.configMaps[ref]; m == nil || m.hasRead(keys) {
@@ -225,6 +233,8 @@ func (s *source) readConfigMaps(ctx context.Context) {
 	workers.Wait()
 }
 
+// readConfigMap reads and parses the keys of a ConfigMap that containers refer to, and marks the workloads of those containers as changed.
+// It does not hold s.mu during the call to the API server and the parsing.
 func (s *source) readConfigMap(ctx context.Context, ref kube.Ref) error {
 	c := s.cluster
 	s.mu.Lock()
@@ -270,6 +280,8 @@ func (s *source) parseConfigMap(o *corev1.ConfigMap, keys []string) *engines.Con
 		maps.DeleteFunc(o.BinaryData, func(key string, _ []byte) bool { return isUnused(key) })
 	}
 	m := s.engines.ReadConfigMap(o.Data, o.BinaryData)
+	// A ConfigMap has no time of its last change, but its managed fields tell when its data was last written. The time matters because a
+	// container that started earlier may still run with the earlier setting.
 	for _, entry := range o.ManagedFields {
 		if entry.Time == nil || entry.FieldsV1 == nil {
 			continue

@@ -9,9 +9,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file finds the containers that are short of CPU right now, and sends a signal for each, so that the server evaluates it at once. A
-// startup boost is extra CPU that Tidemark's webhook gives a container for its start. It is no part of the service's size, so a container
-// sends no such signal while it has one.
+// This file finds the containers that are short of CPU right now. For each it sends a signal, which is a sample that makes the server
+// evaluate the container's size at once.
+//
+// A startup boost is extra CPU that Tidemark's webhook gives a container for its start. It is no part of the recommended size, so a
+// container sends no such signal while it has a boost.
 
 // minWaitRise is the rise in the share of time that a container is throttled or stalled which suggests that a shortage of CPU has begun.
 // The sample in which a shortage begins shows only a part of it, so the node is then scraped more often to get the next sample soon.
@@ -19,9 +21,9 @@ const minWaitRise = 0.1
 
 // cpuState follows the CPU of a container.
 type cpuState struct {
-	watch    kube.CPUWatch
-	patched  time.Time   // when the spec last changed
-	boost    *kube.Boost // nil once it has ended
+	watch    kube.CPUWatch // decides from successive samples whether CPU is short
+	patched  time.Time     // when the CPU in the pod's spec last changed
+	boost    *kube.Boost   // nil without a startup boost, and once that has ended
 	boostEnd time.Time
 	waited   float64 // the share of the last sample in which it was throttled or stalled
 }
@@ -34,7 +36,8 @@ func (c *cpuState) wasBoosted(since time.Time) bool {
 // setResources records the resources that the kubelet has applied to a container. boost is from the pod's annotations. While the applied
 // CPU is that of the boost, the CPU without the boost is recorded instead.
 func (s *containerState) setResources(applied kube.Resources, boost *kube.Boost, now time.Time) {
-	if !now.After(s.meter.last.time) { // the node's clock is ahead
+	// The last measurement is dated by the node's clock, which is ahead of ours here. The new size must still come after that measurement.
+	if !now.After(s.meter.last.time) {
 		now = s.meter.last.time.Add(time.Millisecond)
 	}
 	switch {
@@ -48,7 +51,8 @@ func (s *containerState) setResources(applied kube.Resources, boost *kube.Boost,
 	s.cpu.watch.SetSize(applied.CPU(), s.cpu.patched, now)
 }
 
-// checkCPULocked queues a signal if a container was short of CPU between two measurements.
+// checkCPULocked queues a signal if a container was short of CPU between two measurements. k is the kubelet of its node, r its pod, and
+// container its index in that pod.
 func (s *source) checkCPULocked(k *kubelet, r *replica, container int, before, now *measurement) {
 	state := &r.states[container].cpu
 	load, ok := now.cpuSince(&before.cpuCounters)
@@ -60,7 +64,7 @@ func (s *source) checkCPULocked(k *kubelet, r *replica, container int, before, n
 	}
 	waited := max(load.Throttled, load.Stalled)
 	if waited > state.waited+minWaitRise {
-		k.scrapeFastForCPU(tokensKeptForRaises)
+		k.scrapeFastForCPU(tokensKeptForRaises) // Fast scrapes are rationed. Leave some for containers whose CPU was just raised.
 	}
 	state.waited = waited
 	if shortage, ok := state.watch.Add(load); ok {
@@ -69,7 +73,7 @@ func (s *source) checkCPULocked(k *kubelet, r *replica, container int, before, n
 	}
 }
 
-// sendCPUSignals writes all signals of CPU in one call.
+// sendCPUSignals writes the queued signals about CPU to the server. It drops those that are too old to tell of a present shortage.
 func (s *source) sendCPUSignals(ctx context.Context) error {
 	s.mu.Lock()
 	oldest := time.Now().Add(-kube.MaxCPUSignalAge).UnixMilli()

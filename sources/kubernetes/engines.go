@@ -12,7 +12,7 @@ import (
 // An engine is the program in a container, such as PostgreSQL or a JVM. Its setting is how much memory it is configured to use. This file
 // finds the engine of each container. The setting may be in the pod's spec, in a ConfigMap, or in the custom resource of an operator.
 
-// engineSigns are what the spec of a container says about engines.
+// engineSigns are what the spec of a container says about its engine, by its image, command, environment and mounted files.
 type engineSigns struct {
 	image      string
 	signs      *engines.Container  // nil if the spec says nothing about an engine
@@ -42,7 +42,8 @@ func (s *source) readEngineSigns(o *corev1.Pod, containers []*corev1.Container) 
 	return read
 }
 
-// configsOf returns the ConfigMaps and the custom resource that may hold the settings of a pod's engines.
+// configsOf returns the ConfigMaps and the custom resource that may hold the settings of a pod's engines. The custom resource counts only
+// if it controls the pod directly.
 func (p *pod) configsOf() (refs []kube.Ref) {
 	for _, c := range p.containers {
 		for name := range c.configMaps {
@@ -55,7 +56,8 @@ func (p *pod) configsOf() (refs []kube.Ref) {
 	return refs
 }
 
-// markUsersChanged marks the workloads as changed whose engines may have their settings in a ConfigMap or a custom resource.
+// markUsersChanged is called when a ConfigMap or a custom resource has changed. For each pod that may have a setting there, it drops the
+// cached engines, and marks the pod's workload to be reported again.
 func (c *cluster) markUsersChanged(ref kube.Ref) {
 	for r := range c.replicasWith[ref] {
 		r.forgetEngines()
@@ -66,7 +68,7 @@ func (c *cluster) markUsersChanged(ref kube.Ref) {
 // matchedEngine caches the engine of a container, until its signs or any of its ConfigMaps change.
 type matchedEngine struct {
 	signs *engines.Container
-	spec  *engines.Spec // nil if it runs none
+	spec  *engines.Spec // nil if the container runs no known engine
 }
 
 func (r *replica) forgetEngines() {
@@ -75,7 +77,8 @@ func (r *replica) forgetEngines() {
 	}
 }
 
-// engineLocked returns the engine that a container runs, or nil. See engineSourceLocked for whether its setting can be relied on.
+// engineLocked returns the engine that a container runs, with its setting, or nil. r is the pod, and container is the container's index in
+// it. The setting is out of date if a watch lags, so callers that rely on it also ask engineSourceLocked.
 func (s *source) engineLocked(r *replica, container int) *engines.Spec {
 	c, state := &r.containers[container], &r.states[container]
 	if c.signs == nil {
@@ -88,11 +91,13 @@ func (s *source) engineLocked(r *replica, container int) *engines.Spec {
 	if resource := s.cluster.resources[r.controller.Ref]; resource != nil {
 		inResource = resource.settings[c.Name]
 	}
-	seesAll := !s.SkipConfigMaps && s.stateLocked(r.controller.Namespace, configMapsResource) == current
+	// The callback returns the settings in a ConfigMap, or else whether that ConfigMap is known not to exist. That is known only while the
+	// watch of ConfigMaps is up to date.
+	seesAllConfigMaps := !s.SkipConfigMaps && s.stateLocked(r.controller.Namespace, configMapsResource) == current
 	spec := s.engines.Match(c.signs, r.facts.Stateful, func(name string) (*engines.ConfigMap, bool) {
 		m := s.cluster.configMaps[r.configMap(name)]
 		if m == nil || m.read == nil {
-			return nil, m == nil && seesAll
+			return nil, m == nil && seesAllConfigMaps
 		}
 		return m.read.content, false
 	}, inResource)
@@ -104,7 +109,7 @@ func (s *source) engineLocked(r *replica, container int) *engines.Spec {
 // state is current. Otherwise the results are the first Kubernetes resource that is not, such as configmaps, and the state of its watch.
 func (s *source) engineSourceLocked(r *replica, container int) (resource string, state watchState) {
 	c, namespace := &r.containers[container], r.controller.Namespace
-	if spec := s.engineLocked(r, container); spec != nil && spec.IsFinal {
+	if spec := s.engineLocked(r, container); spec != nil && spec.IsFinal { // No ConfigMap could change the setting.
 		return "", current
 	}
 	if operator := r.operator(); operator != nil && c.signs != nil {

@@ -18,8 +18,10 @@ import (
 )
 
 // This file starts the informers. Each keeps only the few fields of an object that the source needs, and passes its events to
-// source.handle. A scope is one namespace, or all of them. Some informers are optional: the source goes on without them (see optional.go).
+// source.handle. A scope is one namespace, or all of them. The informers of pods, their controllers and nodes are required.
+// Others, such as those of autoscalers and ConfigMaps, are optional: the source goes on while they are slow or forbidden.
 
+// grantRemedy ends the messages about a missing permission.
 const grantRemedy = "grant that as in examples/kubernetes/base/source-rbac.yaml"
 
 // informer watches one resource in one scope.
@@ -27,10 +29,10 @@ type informer struct {
 	*watch.Informer
 
 	resource string
-	subject  string         // the resource and the scope
+	subject  string         // the resource and the scope, for messages
 	cost     cost           // what is lost while an optional informer does not work; zero for a required one
 	operator *operatorWatch // nil for a built-in resource
-	state    watchState     // of an optional one; guarded by source.mu
+	state    watchState     // whether an optional informer is up to date, lags or is forbidden; guarded by source.mu
 }
 
 // newInformers fills s.informers, and returns the informer of nodes, which belongs to no scope.
@@ -86,6 +88,8 @@ func (s *source) newConfigMapInformer(namespace string) *informer {
 // own failures to the monitor.
 func (s *source) connect(i *informer, namespace string, client watch.Client, example runtime.Object, strip func(runtime.Object) any) {
 	i.subject = watch.Subject(i.resource, namespace)
+	// The monitor shows the source's status. A failure is only a warning there if the source can do its work anyway. Nodes are needed to
+	// scrape usage from their kubelets, which matters less if another source writes the usage (SkipUsage).
 	report := s.Monitor.SetProblem
 	if i.isOptional() || (i.resource == "nodes" && s.SkipUsage) {
 		report = s.Monitor.SetWarning
@@ -94,7 +98,8 @@ func (s *source) connect(i *informer, namespace string, client watch.Client, exa
 		Client: client, Example: example, Logger: s.Logger, Subject: i.subject, Remedy: grantRemedy,
 		Strip: watch.KeepValue(strip), Handler: watch.OnChange(s.handle), MeasuresLag: i.isOptional(),
 		Report: func(err error) {
-			if err != nil && i.isOptional() && i.IsDenied() { // Any other failure is reported as being behind.
+			// Say what a missing permission costs. For other failures, checkWatchesLocked says that in its warning that the watch lags.
+			if err != nil && i.isOptional() && i.IsDenied() {
 				err = fmt.Errorf("%w; meanwhile, %s", err, i.cost.whileDenied)
 			}
 			report(i.subject, err)
@@ -104,7 +109,8 @@ func (s *source) connect(i *informer, namespace string, client watch.Client, exa
 
 func (i *informer) isOptional() bool { return i.cost != cost{} }
 
-// run watches until the context ends. The informer of an operator's custom resource first waits for an object that belongs to one.
+// run watches until the context ends. Most clusters do not have a given operator. So the informer of an operator's custom resource first
+// waits until a pod or a controller is seen to belong to such a resource.
 func (i *informer) run(ctx context.Context) {
 	if i.operator != nil {
 		select {
@@ -139,7 +145,7 @@ func (s *source) hasSyncedJobs(namespace string) bool {
 	})
 }
 
-// isOutdated reports whether the source is missing changes in a namespace.
+// isOutdated reports whether a required watch of a namespace is failing, so that the source misses changes there.
 func (s *source) isOutdated(namespace string) bool {
 	return slices.ContainsFunc(s.informersOf(namespace), func(i *informer) bool { return !i.isOptional() && i.Err() != nil })
 }

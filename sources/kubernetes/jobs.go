@@ -11,8 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file handles workloads that run Jobs, such as CronJobs. All runs of such a workload share one service. Between two runs the service
-// is asleep, which means that it has no replicas but still exists.
+// This file handles workloads that run Jobs, such as CronJobs. A service is what Tidemark sizes: one container of a workload. All runs of
+// such a workload share the same services. Between two runs a service is asleep, which means that it has no replicas but still exists. A
+// gap that is too short to count as sleep is called a pause.
 
 const (
 	jobKind     = "Job"
@@ -23,7 +24,8 @@ const (
 	minSleep = 10 * time.Minute
 )
 
-// stripJob returns a *controller, or nil for a Job that nothing controls.
+// stripJob reduces a Job to the fields that the source needs, as a *controller. It returns nil for a Job that nothing controls, because
+// that runs only once and so cannot be sized.
 func (c *Config) stripJob(o *batchv1.Job) any {
 	job := &controller{ref: c.ref(o, jobKind, o.Name), owner: c.controllerOf(o)}
 	if job.owner.Kind == "" {
@@ -44,7 +46,7 @@ func (c *Config) stripJob(o *batchv1.Job) any {
 // because clusters keep thousands of such pods.
 type endedPod string
 
-// stripJobPod returns a *pod or an endedPod.
+// stripJobPod reduces the pod of a Job to what the source needs: a *pod, or only an endedPod.
 func (s *source) stripJobPod(o *corev1.Pod, owner ownerRef) any {
 	p := s.stripPod(o, owner)
 	hasFailed := slices.ContainsFunc(p.containers, func(c container) bool { return len(c.kills)+len(c.crashes) > 0 })
@@ -54,6 +56,7 @@ func (s *source) stripJobPod(o *corev1.Pod, owner ownerRef) any {
 	return p
 }
 
+// addJob links a Job to its workload and to its pods, which their informer may have shown first.
 func (c *cluster) addJob(job *controller) {
 	c.jobsOf.add(job.owner.Ref, job.ref)
 	for r := range c.replicasOf[job.ref] {
@@ -74,14 +77,14 @@ func cronJobByName(job kube.Ref) kube.Ref {
 	return kube.Ref{Cluster: job.Cluster, Namespace: job.Namespace, Kind: cronJobKind, Name: match[1]}
 }
 
-// endRun notes that a run of a workload has ended.
+// endRun notes that a run of a workload has ended, which begins a pause. It ignores the zero time of a Job that has not finished.
 func (c *cluster) endRun(ref kube.Ref, at time.Time) {
 	if at.After(c.lastRun[ref]) {
 		c.lastRun[ref], c.pausing[ref] = at, true
 	}
 }
 
-// endPauses marks the workloads as changed whose last run is so long ago that they are asleep.
+// endPauses finds the workloads whose pause has lasted minSleep. It marks them as changed, so that they are reported as asleep.
 func (c *cluster) endPauses() {
 	for ref := range c.pausing {
 		if time.Since(c.lastRun[ref]) >= minSleep {
@@ -95,10 +98,11 @@ func (c *cluster) endPauses() {
 // example, the operator of a database may start a Job for a backup, whose pod is no replica of the database.
 func (c *cluster) runsJobs(ref kube.Ref) bool {
 	hasOthers := c.controllers[ref] != nil || len(c.replicaSetsOf[ref]) > 0 || len(c.replicasOf[ref]) > 0
-	return ref.Kind == cronJobKind || len(c.jobsOf[ref]) > 0 && !hasOthers
+	return ref.Kind == cronJobKind || (len(c.jobsOf[ref]) > 0 && !hasOthers)
 }
 
-// jobReplicas returns the number of live pods of a workload that runs jobs, and 1 during a short pause.
+// jobReplicas returns the number of running or pending pods of a workload that runs Jobs. During a pause it is 1, so that the workload does
+// not count as asleep yet, unless it is a suspended CronJob.
 func (c *cluster) jobReplicas(top *controller) int32 {
 	live := int32(len(c.liveReplicas(top.ref)))
 	if live == 0 && c.pausing[top.ref] && !top.suspended {
@@ -107,7 +111,8 @@ func (c *cluster) jobReplicas(top *controller) int32 {
 	return live
 }
 
-// runSamples returns how many samples of usage fit into the Job of a workload that has finished last, or 0 if none has.
+// runSamples returns how many samples of usage fit into the Job of a workload that has finished last, or 0 if none has. A run with too few
+// samples may not show its peak of usage, and the recommender has to know that.
 func (c *cluster) runSamples(ref kube.Ref) int {
 	last := &controller{}
 	for name := range c.jobsOf[ref] {

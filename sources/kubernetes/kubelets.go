@@ -21,9 +21,12 @@ import (
 	"github.com/tidemark-project/tidemark/internal/input/secretfile"
 )
 
-// This file decides when to scrape cAdvisor on each kubelet, and turns the results into usage and signals. A node is normally scraped once
-// per ScrapeInterval. It is scraped more often for a while if one of its pods is near its memory limit, is being resized, or may be short
-// of CPU. It is scraped at once if only the pod's cgroup can tell at which limit an OOM kill happened.
+// This file decides when to scrape cAdvisor on each kubelet. It turns the results into usage and into signals, which are events that the
+// server evaluates at once, such as a shortage of CPU or memory.
+//
+// A node is normally scraped once per ScrapeInterval. It is scraped more often for a while if one of its pods is near its memory limit, is
+// being resized, or may be short of CPU. It is scraped at once after an OOM kill during a resize, because only the pod's cgroup can tell
+// whether the old or the new limit was in force.
 
 const (
 	// maxScrapes is how many scrapes may run at one time. Failing kubelets get half of them at most, so that their timeouts delay no
@@ -33,8 +36,8 @@ const (
 	scrapeTimeout  = 40 * time.Second
 	// fastScrapeInterval is how often a node is scraped while one of its pods has to be watched closely.
 	fastScrapeInterval = 5 * time.Second
-	// kubeletReportInterval is how often the warnings about kubelets are renewed while no scrape is due. That takes a dozen passes
-	// over all nodes.
+	// kubeletReportInterval is how often the warnings about kubelets are renewed while no scrape is due. Renewing them takes a dozen passes
+	// over all nodes, which is too much for every tick of the loop.
 	kubeletReportInterval = 2 * time.Second
 
 	// fastScrapeTime is how long a node is scraped at that interval after the first sign of a shortage of CPU, and after a container has
@@ -52,15 +55,15 @@ const (
 type kubelet struct {
 	*node
 
-	busy      bool
-	urgent    bool // an OOM kill waits for the next scrape
-	began     time.Time
-	phase     time.Time // regular scrapes are whole intervals after this
-	took      time.Duration
-	succeeded time.Time
-	err       error
-	missing   series // the series that the last scrape lacked for any container
-	hasQuotas bool   // the last scrape showed the CPU quota of some container
+	busy      bool          // a scrape is under way
+	urgent    bool          // an OOM kill waits for the next scrape
+	began     time.Time     // when the latest scrape began
+	phase     time.Time     // regular scrapes are whole intervals after this
+	took      time.Duration // how long the last scrape took
+	succeeded time.Time     // when a scrape last succeeded
+	err       error         // of the last scrape
+	missing   series        // the series that the last scrape lacked for any container
+	hasQuotas bool          // the last scrape showed the CPU quota of some container
 
 	fastScrapesUntil time.Time
 	fastScrapeTokens *rate.Limiter
@@ -84,7 +87,7 @@ func (k *kubelet) scrapeFastForCPU(reserve float64) {
 // server's proxy takes the right nodes/proxy, which also allows running commands in any pod.
 func (c *Config) newKubeletClient() (*http.Client, error) {
 	config := rest.CopyConfig(c.Cluster)
-	config.ServerName = ""
+	config.ServerName = "" // That name is for the API server's certificate.
 	// A kubelet gets one request at a time, so HTTP/2 gains nothing. Its flow control would cost a write for every 4 KiB that are read.
 	config.NextProtos = []string{"http/1.1"}
 	if c.KubeletInsecureTLS {
@@ -168,10 +171,11 @@ func spread(n int, interval time.Duration) time.Duration {
 	return time.Duration(share * float64(interval))
 }
 
-// dueKubeletsLocked returns the kubelets to scrape now, the most overdue first.
+// dueKubeletsLocked returns the kubelets to scrape now, the most overdue first. It leaves out nodes without watched pods, and keeps to the
+// limits that are described at maxScrapes.
 func (s *source) dueKubeletsLocked() []*kubelet {
 	free, freeForFailing := maxScrapes, maxScrapes/2
-	take := func(k *kubelet) {
+	occupy := func(k *kubelet) {
 		free--
 		if k.err != nil {
 			freeForFailing--
@@ -180,7 +184,7 @@ func (s *source) dueKubeletsLocked() []*kubelet {
 	due := map[*kubelet]time.Time{}
 	for _, k := range s.cluster.kubelets {
 		if k.busy {
-			take(k)
+			occupy(k)
 		} else if next := s.nextScrape(k); len(s.cluster.replicasOn[k.name]) > 0 && next.Before(time.Now()) {
 			due[k] = next
 		}
@@ -188,15 +192,16 @@ func (s *source) dueKubeletsLocked() []*kubelet {
 	var chosen []*kubelet
 	for _, k := range slices.SortedFunc(maps.Keys(due), func(a, b *kubelet) int { return due[a].Compare(due[b]) }) {
 		isHeldBack := k.err != nil && freeForFailing <= 0
-		hasPlace := free > 0 || (k.urgent && free > -maxScrapes)
-		if hasPlace && !isHeldBack {
-			take(k)
+		mayStart := free > 0 || (k.urgent && free > -maxScrapes)
+		if mayStart && !isHeldBack {
+			occupy(k)
 			chosen = append(chosen, k)
 		}
 	}
 	return chosen
 }
 
+// nextScrape returns when a kubelet is due to be scraped. A time in the past means at once.
 func (s *source) nextScrape(k *kubelet) time.Time {
 	switch {
 	case k.urgent, k.began.IsZero():
@@ -208,7 +213,8 @@ func (s *source) nextScrape(k *kubelet) time.Time {
 	}
 }
 
-// scrapeFastForPod has a pod's node scraped more often, until the time that the pod asks for.
+// scrapeFastForPod has a pod's node scraped more often until r.fastScrapesUntil, which is set while the pod is being resized or is near its
+// memory limit. That takes no token.
 func (c *cluster) scrapeFastForPod(r *replica) {
 	if k := c.kubelets[r.node]; k != nil && r.fastScrapesUntil.After(k.fastScrapesUntil) {
 		k.fastScrapesUntil = r.fastScrapesUntil
@@ -251,11 +257,13 @@ func fetchScrape(ctx context.Context, client *http.Client, address string) (scra
 	return result, nil
 }
 
-// takeScrape turns the result of a scrape into usage and signals.
+// takeScrape turns the result of a scrape into usage and signals. For each pod of the node, it first records the memory limit that is in
+// force in the pod's cgroup. For each running container, it then notes which series are missing, and compares the measurement with the
+// previous one.
 func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer wake(s.signaled) // OOM kills may have waited for it
+	defer wake(s.signaled) // The loop that sends signals may be holding back an OOM kill until this scrape.
 	if err != nil && k.err == nil {
 		s.Logger.Warn("cannot scrape a kubelet, retrying", "node", k.name, "error", err)
 	}
@@ -269,7 +277,7 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 		if m := result[r.uid]; m != nil && m.has.includes(memoryLimitSeries) {
 			r.limits.check(int64(m.memoryLimit), k.began)
 		}
-		if r.forgetStaleLimits() {
+		if r.forgetStaleLimits() { // A raise of the limit that had been stuck has reached the cgroup.
 			s.cluster.markChanged(r.controller.Ref)
 		}
 		for i, c := range r.containers {
@@ -281,7 +289,7 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 			k.missing |= s.checkSeriesLocked(r, i, m)
 			if m != nil {
 				signals, before := r.measure(i, *m, s.started)
-				if before != nil {
+				if before != nil { // cAdvisor has measured again since the last scrape.
 					s.checkCPULocked(k, r, i, before, m)
 					s.notePrivateMemoryLocked(r, i, m)
 					s.addUsageLocked(r, i, m.time, r.usage(i, s.ScrapeInterval, s.cluster.autoscalersOfWorkload(s.cluster.workloadOfReplica(r))))
@@ -293,8 +301,8 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 	}
 }
 
-// reportKubeletsLocked tells the monitor about kubelets that have not answered for a minute. Nodes come and go, so that is a
-// problem only if it leaves the server without any usage.
+// reportKubeletsLocked reports in the source's status the kubelets that have not answered for a minute. Nodes come and go, so that is
+// normally a warning. It is a problem only if it leaves the server without any usage.
 func (s *source) reportKubeletsLocked() {
 	var example *kubelet
 	all, failing := 0, 0

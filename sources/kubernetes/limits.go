@@ -7,9 +7,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// The server raises a container from the memory limit at which it was OOM-killed. Suppose that a container is resized from 1Gi to 2Gi, and
-// is killed a moment later. If the kill happened at 1Gi but is reported at 2Gi, the container is raised again for nothing. This file keeps
-// the recent limits of a pod, to tell which one was in force.
+// After an OOM kill, Tidemark's server recommends more memory than the limit at which the container was killed. Suppose that a container is
+// resized from 1Gi to 2Gi, and is killed a moment later. If the kill happened at 1Gi but is reported at 2Gi, the memory is raised again for
+// nothing. This file keeps the recent limits of a pod, to tell which one was in force.
 
 const (
 	maxRevisions = 32
@@ -32,22 +32,24 @@ type limitHistory struct {
 type revision struct {
 	since      time.Time // the earliest time at which it may have been in force; zero for the limits at creation
 	pending    time.Time // when a status last showed a running container that still had a lower limit
-	containers []int64
-	pod        int64
+	containers []int64   // the limit of each container, in the pod's order
+	pod        int64     // the limit that the pod's cgroup should have
 	confirmed  time.Time // when the source learned that it reached the pod's cgroup; zero if it has not
-	wasRead    bool      // the cgroup itself has shown it
+	wasRead    bool      // a scrape of the cgroup has confirmed it, and not only the pod's status
 }
 
-// record notes the limits of a version of the pod.
+// record adds a revision for a version of the pod, unless its limits are the same as before.
 func (h *limitHistory) record(p *pod, now time.Time) {
 	next := revision{since: now, pod: p.memoryLimit}
 	for _, c := range p.containers {
 		next.containers = append(next.containers, c.memoryLimit)
 	}
 	switch {
-	case p.node == "" || len(h.revisions) == 0 && p.resized.IsZero(): // the cgroup is created with these
+	// The pod is not scheduled yet, or is seen for the first time and was never resized. Its cgroup is created with these limits.
+	case p.node == "" || (len(h.revisions) == 0 && p.resized.IsZero()):
 		next.since, next.confirmed = time.Time{}, now
 		h.revisions = nil
+	// The pod was resized before the source first saw it. The time of that resize is rounded down to whole seconds.
 	case len(h.revisions) == 0:
 		next.since = p.resized.Add(time.Second)
 	case slices.Equal(h.latest().containers, next.containers):
@@ -76,6 +78,7 @@ func (h *limitHistory) confirmReported(p *pod, now time.Time) {
 	for i, r := range slices.Backward(h.revisions) {
 		if slices.EqualFunc(r.containers, p.containers, func(limit int64, c container) bool { return limit == c.reported.MemoryLimit }) {
 			h.revisions[i].confirmed = now
+			// since had been moved into the future, in the belief that the kubelet would need longer.
 			if r.since.After(now) {
 				h.revisions[i].since = now
 			}
@@ -99,7 +102,9 @@ func (h *limitHistory) check(limit int64, began time.Time) {
 		case matches(r):
 			h.revisions[i].confirmed, h.revisions[i].wasRead = began, true
 			if limit > 0 {
-				return // Nudges start over, so an older revision may have the same limit and never have been in force.
+				// The count of nudges starts again from zero at times. So an older revision may have the same limit without ever having
+				// been in force.
+				return
 			}
 		case r.confirmed.Before(began):
 			h.revisions[i].confirmed = time.Time{}
@@ -110,19 +115,22 @@ func (h *limitHistory) check(limit int64, began time.Time) {
 // checkUnexpected handles a limit of the pod's cgroup that matches no revision.
 func (h *limitHistory) checkUnexpected(limit int64, began time.Time) {
 	switch first := h.revisions[0]; {
-	case limit > h.latest().pod:
+	case limit > h.latest().pod: // The cgroup allows even more than the spec, so no raise is outstanding.
 		h.latest().confirmed = began
 	case limit < first.pod && first.confirmed.IsZero(): // A resize from before the source started has not reached the cgroup.
+		// Add a revision for the limits before that resize. Nobody knows which container was raised, so each is taken to have had less by
+		// the whole difference.
 		earlier := revision{since: first.since, pod: limit, confirmed: began}
-		for _, own := range first.containers {
-			earlier.containers = append(earlier.containers, max(0, own-(first.pod-limit)))
+		for _, containerLimit := range first.containers {
+			earlier.containers = append(earlier.containers, max(0, containerLimit-(first.pod-limit)))
 		}
 		h.revisions = slices.Insert(h.revisions, 0, earlier)
 	}
 }
 
-// assume confirms the last resize that was made while a run of a container lasted, without direct evidence. It does so only if the kubelet
-// had at least fastResize to apply it before the run ended, and the cgroup has not been read since then.
+// assume confirms the last resize that was made while a container was running, without direct evidence. during is that run of the
+// container, from its start to its end. It does so only if the kubelet had at least a second (fastResize) to apply the resize before the
+// run ended, and the cgroup has not been read since that second.
 func (h *limitHistory) assume(during containerRun) {
 	for i, r := range slices.Backward(h.revisions) {
 		if r.since.After(during.finished) {
@@ -136,8 +144,8 @@ func (h *limitHistory) assume(during containerRun) {
 	}
 }
 
-// at returns the limit of a container at a time, or 0 if it had none or nobody knows. It is not certain while a higher limit
-// from before that time is unconfirmed.
+// at returns the limit that was in force for a container, given by its index, at a time. It is 0 if the container had none or nobody knows.
+// If a raise from before that time is still unconfirmed, the result is the limit before the raise, and certain is false.
 func (h *limitHistory) at(container int, t time.Time) (limit int64, certain bool) {
 	var requested, confirmed int64
 	for _, r := range h.revisions {

@@ -10,7 +10,8 @@ import (
 
 // cAdvisor reports counters and gauges for each container. This file compares one measurement with the next. From that it derives the
 // samples of usage, and the signals about memory: the OOM kill of a child process, memory that is about to reach the limit, and thrashing
-// (reading the same data from disk again and again).
+// (reading the same data from disk again and again). A signal is an event that the server evaluates at once. In this file, a replica is a
+// pod, the parameter container is an index into its containers, and a run is one start of a container, until it ends.
 
 const (
 	// usageStep is the least time between two samples of usage, however often a kubelet is scraped.
@@ -18,21 +19,21 @@ const (
 	// maxGap is the longest time that a rate is averaged over, unless scrapes are rarer.
 	maxGap = 5 * time.Minute
 
-	// minPressure is the value above which model.MetricCPUPressure is written.
+	// minPressure is the share of time spent waiting for CPU above which model.MetricCPUPressure is written.
 	minPressure = 0.2
 )
 
 // meter turns the measurements of one run of a container into samples.
 type meter struct {
-	run        string
+	run        string // the container ID of that run
 	last       measurement
 	sampled    cpuCounters // the counters at the last sample of CPU usage, or at the start of the run
 	hasSampled bool
-	peak       int64 // the highest memory since the last sample
-	trend      kube.MemoryTrend
+	peak       int64            // the highest memory since the last sample
+	trend      kube.MemoryTrend // predicts whether memory will reach the limit soon
 	thrashing  kube.ThrashingDetector
-	cache      kube.CacheFilter
-	childKill  *signal // an OOM kill, kept until the next measurement shows that the container has survived it
+	cache      kube.CacheFilter // leaves out samples of the page cache that say nothing new
+	childKill  *signal          // an OOM kill, kept until the next measurement shows that the container has survived it
 }
 
 // measure records a measurement of a running container. It returns the signals about memory, and the previous measurement. That is nil if
@@ -42,7 +43,7 @@ type meter struct {
 func (r *replica) measure(container int, now measurement, sourceStart time.Time) (signals []*signal, previous *measurement) {
 	c, state := &r.containers[container], &r.states[container]
 	m := &state.meter
-	if m.run != c.running.id {
+	if m.run != c.running.id { // This is the first measurement since the container started.
 		*m = meter{run: c.running.id, trend: kube.MemoryTrend{Started: c.running.started}}
 		m.last.time = c.running.started
 		m.sampled = cpuCounters{time: c.running.started, has: now.has} // counters begin at 0, so the start itself is measured
@@ -66,6 +67,7 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	// is reported here only if the container is still alive at the next measurement.
 	if m.childKill != nil && (now.rss > 0 || !now.has.includes(rssSeries)) {
 		signals = append(signals, m.childKill)
+		// Remember the run, so that its end is not reported as the same kill again: the status will say OOMKilled however the run ends.
 		m.childKill, state.childKills = nil, m.run
 	}
 	if now.oomEvents > before.oomEvents {
@@ -73,29 +75,34 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 		m.childKill = &signal{replica: r, container: container, metric: model.MetricMemoryKill, time: now.time.Truncate(time.Second), value: limit}
 	}
 
-	// The limit in a scrape is fresh, while the usage beside it may be from before a resize.
+	// The limit comes from the pod's history of limits, and not from the scrape. A scrape has the present limit, while the usage beside it
+	// may have been measured before a resize.
 	limit, _ := r.limits.at(container, now.time)
+	// If the spec has another limit than the one in force, a resize is under way already, and no signal is needed. Nudges are the few
+	// pages that Tidemark's agent adds to a limit to make the kubelet apply it again.
+	hasLimitOfSpec := limit == kube.WithoutNudges(c.MemoryLimit)
 	risk := m.trend.Add(now.time, now.unreclaimable(), limit)
-	if risk == kube.RiskImminent && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
+	if risk == kube.RiskImminent && hasLimitOfSpec && r.live {
 		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryNearLimit, time: now.time, value: limit})
 	}
-	// The first measurement of a run is left out. Its counters cover all the time since the start, and do not tell when the container was
-	// slow.
+	// Look for thrashing. The first measurement of a run is left out. Its counters cover all the time since the start, and do not tell when
+	// the container was slow.
 	if before.has != 0 && now.time.Sub(before.time) <= maxGap {
 		shortage, ok := m.thrashing.Add(now.loadSince(&before, limit))
-		if ok && limit == kube.WithoutNudges(c.MemoryLimit) && r.live {
+		if ok && hasLimitOfSpec && r.live {
 			metric, value := shortage.Signal(limit)
 			signals = append(signals, &signal{replica: r, container: container, metric: metric, time: now.time, value: value, reads: shortage.ReadsPerCPUSecond})
 		}
 	}
-	if risk != kube.RiskNone || m.childKill != nil {
+	if risk != kube.RiskNone || m.childKill != nil { // A signal may be due soon, so the next measurement should not wait.
 		r.fastScrapesUntil = time.Now().Add(kube.RaiseHorizon)
 	}
 	return signals, &before
 }
 
 // usage returns, by metric, what a container has used since its last sample, or nil if that was less than usageStep ago. For the pod of a
-// Job it always returns a sample, because any measurement may be the last.
+// Job it always returns a sample, because any measurement may be the last. The first sample of a run is not delayed either, but has only
+// memory if it comes too early for a rate of CPU.
 func (r *replica) usage(container int, scrapeInterval time.Duration, autoscalers []kube.Autoscaler) map[string]float64 {
 	c, m := &r.containers[container], &r.states[container].meter
 	before, now := m.sampled, m.last
@@ -116,13 +123,15 @@ func (r *replica) usage(container int, scrapeInterval time.Duration, autoscalers
 	if isDue {
 		m.sampled = now.cpuCounters
 		from := before.time
-		if elapsed > max(maxGap, 2*scrapeInterval) { // as in the first sample of a container that is older than the source
+		// A mean over such a long time would say nothing about the present, so the sample has no CPU. That happens in the first sample of a
+		// container that is older than the source.
+		if elapsed > max(maxGap, 2*scrapeInterval) {
 			from = now.time
 		} else if !r.states[container].cpu.wasBoosted(from) { // Usage with extra CPU for the start would look like a shortage.
 			addCPU(usage, before, now, c.CPULimit)
 		}
 		if from.Sub(c.running.started) < recommender.StartTime {
-			usage[model.MetricStarting] = 1
+			usage[model.MetricStarting] = 1 // This lets the server tell the usage of a start from normal usage.
 		}
 	}
 	return usage

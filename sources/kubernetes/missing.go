@@ -9,12 +9,14 @@ import (
 )
 
 // A kubelet may lack some series of cAdvisor, depending on its version, its runtime and its kernel. What the source cannot see must not be
-// taken for low usage. So this file finds the missing series of each container, gives its service the labels that stop a scale-down, and
-// warns in the status. From the same series it tells whether a container has pinned cores, which are cores that the kubelet's CPU manager
-// reserves for it alone.
+// taken for low usage. So this file finds the missing series of each container, and warns in the source's status. It also puts labels that
+// stop a scale-down on the container's service, which stands for that container in all replicas of the workload.
+//
+// From the same series it tells whether a container has pinned cores, which are cores that the kubelet's CPU manager reserves for it alone.
+// The recommender has to know, because the CPU of such a container cannot be changed at short notice.
 
-// A container counts as unmeasured if it has run this long, and is absent from this many scrapes in a row. cAdvisor takes a
-// while to find a new one, and loses a dead one before its status shows that.
+// A container counts as unmeasured if it has run this long, and is absent from this many scrapes in a row. A short absence is normal:
+// cAdvisor takes a while to find a new container, and drops a dead container before the pod's status shows its end.
 const (
 	unmeasuredAfter   = time.Minute
 	unmeasuredScrapes = 3
@@ -42,8 +44,8 @@ var neededSeries = []struct {
 // coverage is which series cAdvisor lacks for a container, and what follows from that.
 type coverage struct {
 	missing  series
-	isPinned bool // it may have cores of its own
-	isKnown  bool
+	isPinned bool  // it may have cores of its own
+	isKnown  bool  // false until the container has been measured, or counts as unmeasured
 	absences uint8 // scrapes in a row without the container
 }
 
@@ -51,15 +53,15 @@ type coverage struct {
 // that container at all.
 func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) series {
 	c, state := &r.containers[container], &r.states[container].coverage
-	missing, isPinned := workingSetSeries|cpuSeries, state.isPinned
+	missing, isPinned := workingSetSeries|cpuSeries, state.isPinned // These apply if the container is unmeasured.
 	if m != nil {
 		mayBePinned := r.isGuaranteed && c.HasWholeCores()
 		isPinned = mayBePinned && s.cluster.kubelets[r.node].mayPin(m, c.CPULimit)
 		missing, state.absences = ^m.has, 0
-		if !m.canBeThrottled(c.CPULimit) {
+		if !m.canBeThrottled(c.CPULimit) { // Without a CPU quota, there is no throttling to miss.
 			missing &^= periodsSeries | throttledSeries
 		}
-		if m.total() > 0 {
+		if m.total() > 0 { // The total could be computed from other series.
 			missing &^= usageSeries
 		}
 	} else {
@@ -68,7 +70,7 @@ func (s *source) checkSeriesLocked(r *replica, container int, m *measurement) se
 			return state.missing
 		}
 	}
-	if s.SkipUsage {
+	if s.SkipUsage { // Another source writes the usage. Only the series that reveal a shortage of memory matter here.
 		missing &= oomEventsSeries | rssSeries | memoryLimitSeries | activeFileSeries | memoryWaitSeries | ioWaitSeries
 	}
 	hasChanged := state.missing != missing || state.isPinned != isPinned
@@ -84,9 +86,12 @@ func (k *kubelet) mayPin(m *measurement, cpuLimit int64) bool {
 	if k == nil {
 		return false
 	}
-	if k.isOld { // Since 1.33, the kubelet sets no quota for pinned cores. Before, nothing shows them.
+	// From Kubernetes 1.33 on, the kubelet sets no CPU quota for pinned cores, which gives them away. With an older kubelet, nothing shows
+	// them, so they have to be assumed.
+	if k.isOld {
 		return true
 	}
+	// A missing quota means something only if the kubelet sets quotas for other containers.
 	return k.hasQuotas && !m.canBeThrottled(cpuLimit)
 }
 
@@ -108,7 +113,7 @@ func measuredLabels(replicas []*replica, container string, previous map[string]s
 	}
 	for _, needed := range neededSeries {
 		switch {
-		case needed.label == "" || labels[needed.label] != "":
+		case needed.label == "" || labels[needed.label] != "": // The series has no label, or an earlier series has set it.
 		case !all.isKnown:
 			labels[needed.label] = previous[needed.label]
 		case all.missing&needed.series != 0:

@@ -15,7 +15,9 @@ import (
 )
 
 // This file describes the nodes and their pods for the server, which estimates from them how many nodes the recommended sizes would save. A
-// note here is a sentence for the reader of that estimate, about something that makes it less certain.
+// note here is a sentence for the reader of that estimate, about something that makes it less certain. A pin is whatever keeps a pod on its
+// node or a node in the cluster, such as a local volume or a PodDisruptionBudget. A service is one container of a workload, with all its
+// replicas.
 
 // reportsNodes reports whether the source sends nodes to the server. A source that sees only some namespaces does not, because the capacity
 // that all other pods take would look idle.
@@ -23,7 +25,7 @@ func (c *Config) reportsNodes() bool {
 	return c.SaveNodes != nil && (len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, corev1.NamespaceAll))
 }
 
-// poolNodeOf returns a node without its pods.
+// poolNodeOf describes a node for the estimate, without its pods.
 func (c *Config) poolNodeOf(o *corev1.Node) nodepool.Node {
 	traits := nodepool.Traits{Name: o.Name, Labels: o.Labels, Capacity: amountOf(o.Status.Capacity), ProviderID: o.Spec.ProviderID}
 	for _, taint := range o.Spec.Taints {
@@ -54,14 +56,14 @@ func (s *source) reportNodes(ctx context.Context, nodes *informer) {
 			}
 			pins := s.readPins(ctx)
 			described, notes := s.describeNodes(nodes, pins)
-			s.noteNeeds(pins.needs, described)
+			s.noteNeeds(pins.needs, described) // The budgets and zones also tell how few replicas an autoscaled workload may have.
 			return described, nodepool.Notes{s.ClusterName: slices.Concat(pins.notes, notes, s.checkPoolLabel(nodes))}, nil
 		},
 	}
 	reporter.Run(ctx)
 }
 
-// checkPoolLabel returns a note if no node has the label that the user has named.
+// checkPoolLabel returns a note if the user has configured a label that names the node pools, but no node has that label.
 func (s *source) checkPoolLabel(nodes *informer) []string {
 	if s.PoolLabel == "" || slices.ContainsFunc(nodes.List(), func(object any) bool { return watch.ValueOf[any](object).(*node).labels[s.PoolLabel] != "" }) {
 		return nil
@@ -69,40 +71,46 @@ func (s *source) checkPoolLabel(nodes *informer) []string {
 	return []string{nodepool.UnusedLabelNote(s.PoolLabel)}
 }
 
-// placedPod is a pod as it is sent to the server, with the placement that it was made from.
+// placedPod is a pod as it is sent to the server, with the details of its scheduling from which it was made.
 type placedPod struct {
 	nodepool.Pod
 	placed *placement
 }
 
+// describeNodes returns all nodes with their pods. It adds a note if the Cluster Autoscaler, with its default flags, would keep nodes
+// because of some of those pods.
 func (s *source) describeNodes(watched *informer, pins *nodePins) (nodes []nodepool.Node, notes []string) {
 	podsOn, objects := s.describePods(pins), watched.List()
-	selectors, kept := poolSelectors{}, 0
+	selectors, blockingPods := poolSelectors{}, 0
 	for _, object := range objects {
 		n := watch.ValueOf[any](object).(*node)
 		described := n.inPool
+		// The node counts in the estimate, and Karpenter does not manage it, so the Cluster Autoscaler may.
 		isInNodeGroup := described.LeftOut == "" && !nodepool.Traits{Labels: n.labels}.IsOfKarpenter()
 		for _, p := range podsOn[n.name] {
+			// This is the share of the node that the pod takes in other ways than CPU and memory, such as by attached volumes.
 			p.OtherPermille = nodepool.OtherPermille(countClaims(pins.zonal, p.Namespace, p.placed), p.placed.other, n.other)
 			described.Pods = append(described.Pods, p.Pod)
 			selectors.add(described.Pool, p.placed.selector)
 			if isInNodeGroup && pins.stopsClusterAutoscaler(p.Namespace, p.placed) {
-				kept++
+				blockingPods++
 			}
 		}
 		allowPresentSharing(described.Pods)
 		nodes = append(nodes, described)
 	}
+	// The estimate moves pods only between nodes of the same class. The class depends on the node selectors of all pods in the pool, so it
+	// needs a second pass.
 	for i, object := range objects {
 		nodes[i].Class = selectors.classOf(watch.ValueOf[any](object).(*node))
 	}
-	if kept > 0 {
-		notes = append(notes, nodepool.ClusterAutoscalerNote(kept))
+	if blockingPods > 0 {
+		notes = append(notes, nodepool.ClusterAutoscalerNote(blockingPods))
 	}
 	return nodes, notes
 }
 
-// describePods returns the pods of each node. It takes the lock for one pod at a time, so that no OOM kill waits for it.
+// describePods returns the pods of each node. It locks s.mu for one pod at a time, so that it does not delay the report of an OOM kill.
 func (s *source) describePods(pins *nodePins) map[string][]placedPod {
 	informers := s.informersOf(corev1.NamespaceAll)
 	pods := informers[slices.IndexFunc(informers, func(i *informer) bool { return i.resource == "pods" })]
@@ -118,7 +126,7 @@ func (s *source) describePods(pins *nodePins) map[string][]placedPod {
 		case *pod:
 			placed = kept.placement
 			workload, services = s.findServices(kept)
-		case *placement:
+		case *placement: // The informer keeps only this of a pod that belongs to no workload.
 			placed, workload = kept, "Pod/"+identity.GetName()
 		}
 		if placed == nil {
@@ -138,8 +146,9 @@ func (s *source) describePods(pins *nodePins) map[string][]placedPod {
 	return podsOn
 }
 
-// allowPresentSharing takes the pods of one node, and leaves StaysApart set for only one replica of each workload. Replicas that merely
-// prefer to be apart may share a node today, and the estimate must not give them more nodes than they have.
+// allowPresentSharing takes the pods of one node. StaysApart makes the estimate put the replicas of a workload on different nodes. But
+// replicas that merely prefer to be apart may share a node today, and the estimate must not give them more nodes than they have. So
+// StaysApart remains set for only one replica of each workload.
 func allowPresentSharing(pods []nodepool.Pod) {
 	slices.SortFunc(pods, func(a, b nodepool.Pod) int { return strings.Compare(a.Name, b.Name) })
 	seen := map[[2]string]bool{}
@@ -163,7 +172,7 @@ func (s *source) findServices(p *pod) (workload string, services map[string]stri
 	workload, services = model.KindName(ref.Kind)+"/"+ref.Name, map[string]string{}
 	r := s.cluster.replicas[p.uid]
 	if r == nil {
-		return workload, nil // The informer has not handed it over yet.
+		return workload, nil // The informer has the pod, but has not called source.handle for it yet.
 	}
 	for i, c := range r.containers {
 		if known := s.serviceOfLocked(r, i); known != nil {

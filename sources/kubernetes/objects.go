@@ -27,24 +27,26 @@ import (
 
 // Whole Kubernetes objects would take too much memory in a large cluster. So the informers keep only the small types of this file, and
 // source.strip converts each object when it arrives.
+//
+// The agent is the part of Tidemark that resizes pods. An engine is the program in a container, such as PostgreSQL or a JVM.
 
 const deploymentConfigAnnotation = "openshift.io/deployment-config.name"
 
 // pod is what the source needs of one version of a Pod.
 type pod struct {
 	uid, name, node string
-	release         string
+	release         string // identifies the version of the pod template
 	controller      ownerRef
 	labels          map[string]string // only Tidemark's
 	created         time.Time
 	containers      []container
 	inits           []kube.Container // those that run once
 	isGuaranteed    bool
-	link            *resourceLink
-	memoryLimit     int64 // what the pod's cgroup should have
-	facts           kube.PodFacts
-	safeFrom        []string   // the node autoscalers that may not evict it
-	placement       *placement // nil unless it is live on a node, and the source reports nodes
+	link            *resourceLink // the operator's custom resource that it belongs to, or nil
+	memoryLimit     int64         // what the pod's cgroup should have
+	facts           kube.PodFacts // what else matters for its size, such as whether it has persistent data
+	safeFrom        []string      // the node autoscalers that may not evict it
+	placement       *placement    // for the estimate of saved nodes; nil unless it is live on a node and nodes are reported
 
 	live     bool      // neither finished nor being deleted
 	evicted  time.Time // when it was evicted for lack of memory on its node
@@ -56,15 +58,15 @@ type pod struct {
 // container is a long-running container of a pod.
 type container struct {
 	kube.Container // from the spec
-	engineSigns
+	engineSigns    // what the spec says about its engine
 
 	reported     kube.Resources // from the status, or the spec if that has none
 	memoryLimit  int64          // from the spec, unless the kubelet has deferred or refused it
 	isReported   bool           // the status has resources
 	boost        *kube.Boost    // extra CPU for its start, from the annotations; it may have ended
 	hasStarted   bool
-	hidesEnd     bool           // its last state is kube.RestartingAll, which hides why the run ended
-	isActuating  bool           // the kubelet has allocated the memory in the spec, and applies it in this very sync
+	hidesEnd     bool           // it was restarted along with all containers of the pod, which hides why its run ended
+	isActuating  bool           // the kubelet has allocated the memory in the spec, and is applying it right now
 	running      containerRun   // zero while it is down
 	kills        []containerRun // oldest first
 	crashes      []crash        // oldest first
@@ -90,33 +92,34 @@ func (r containerRun) end() time.Time { return r.finished }
 // controller is a Deployment, ReplicaSet, StatefulSet, DaemonSet, CronJob or Job.
 type controller struct {
 	ref             kube.Ref
-	owner           ownerRef // only of a ReplicaSet or a Job
-	release         string   // only of a ReplicaSet
-	revision        int64    // only of a Deployment's ReplicaSet
-	link            *resourceLink
+	owner           ownerRef      // only of a ReplicaSet or a Job
+	release         string        // only of a ReplicaSet
+	revision        int64         // only of a Deployment's ReplicaSet
+	link            *resourceLink // the operator's custom resource that it belongs to, or nil
 	uid             string
 	labels          map[string]string
 	replicas        int32
-	optedOut        bool
-	deleted         bool      // it only waits for finalizers
-	suspended       bool      // only a CronJob
-	started         time.Time // only a Job
-	finished        time.Time // only a Job
-	isOwned         bool      // it has a controller
-	memorySetting   string
-	team            kube.TeamSettings
+	optedOut        bool              // an annotation or a label tells Tidemark to leave it alone
+	deleted         bool              // it only waits for finalizers
+	suspended       bool              // only a CronJob
+	started         time.Time         // only a Job
+	finished        time.Time         // only a Job
+	isOwned         bool              // it has a controller
+	memorySetting   string            // the annotation in which a person states how much memory the engine is configured to use
+	team            kube.TeamSettings // what its team has configured for Tidemark in annotations
 	template        []kube.Container
 	templateInits   []kube.Container
-	templateByAgent bool
+	templateByAgent bool            // the agent was the last to change the resources in the template
 	notes           map[string]note // by annotation
-	poolNotePrefix  string          // only in the copy for a node pool
+	poolNotePrefix  string          // begins the annotations of one node pool's notes; set only in a DaemonSet's copy for that pool
 }
 
-// note is what the source needs of the agent's note: the annotation on a workload that has the size which new pods are given.
+// note is what the source needs of the agent's note. Instead of changing the pod template, the agent often writes a container's size into
+// an annotation of the workload, and gives that size to new pods. That annotation is the note.
 type note struct {
 	size         kube.Resources
-	holds        [2]bool // by resource: it applies to the present template
-	needsRestart bool    // running pods do not get a lower memory
+	holds        [2]bool // for CPU and for memory: the note still applies to the present template
+	needsRestart bool    // lowering the memory needs a restart, so running pods keep theirs
 }
 
 // ownerRef refers to the controller of a pod, a ReplicaSet or a Job.
@@ -124,7 +127,7 @@ type ownerRef struct {
 	kube.Ref
 
 	uid     string
-	watched bool // false for a custom resource
+	watched bool // the source has an informer for its kind; false for a custom resource
 }
 
 type node struct {
@@ -134,7 +137,7 @@ type node struct {
 	evictor string // the node autoscaler that may drain it
 
 	labels map[string]string
-	inPool nodepool.Node
+	inPool nodepool.Node      // as it is described to the server for the estimate of saved nodes
 	other  map[string]float64 // what is allocatable besides CPU and memory
 }
 
@@ -151,6 +154,7 @@ func (s *source) strip(object any) any {
 			// The source does not read ReplicationControllers. It needs an ID that outlasts them, and the pod has only a name.
 			owner = ownerRef{Ref: c.ref(o, kube.DeploymentConfig, name), uid: kube.DeploymentConfig + "/" + o.Namespace + "/" + name}
 		}
+		// This only asks whether a pod with such an owner belongs to any workload, so the owner's own controller need not be looked up.
 		if _, ok := kube.WorkloadOf(owner.Ref, func(kube.Ref) (kube.Ref, bool) { return kube.Ref{}, false }); ok {
 			return s.stripPod(o, owner)
 		}
@@ -216,6 +220,7 @@ func (s *source) stripController(object metav1.Object, kind string, replicas int
 		team:     kube.TeamSettingsIn(object.GetAnnotations()), link: s.linkOf(object),
 	}
 	for annotation, text := range object.GetAnnotations() {
+		// The annotation of a note ends in the name of its container.
 		name, isNote := kube.CutNote(annotation)
 		for _, container := range kube.LongRunning(&template.Spec) {
 			if !isNote || container.Name != name {
@@ -231,7 +236,8 @@ func (s *source) stripController(object metav1.Object, kind string, replicas int
 	return stripped
 }
 
-// lastChangeOfResources returns the manager of requests or limits that has last written to a subresource, and when.
+// lastChangeOfResources returns the field manager that has last written requests or limits, and when. It looks only at writes to one
+// subresource, such as "resize", or to the object itself for "". The times are whole seconds, and the agent wins a tie.
 func lastChangeOfResources(object metav1.Object, subresource string) (manager string, at time.Time) {
 	for _, entry := range object.GetManagedFields() {
 		if entry.Subresource != subresource || entry.Time == nil || entry.FieldsV1 == nil {
@@ -256,6 +262,7 @@ func (c *Config) kubeletAddress(n *corev1.Node) string {
 	return ""
 }
 
+// stripPod reduces a pod to its sizes, the state of its resizes, and the OOM kills and crashes that its status shows.
 func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	kube.DropHugeQuantities(&o.Spec)
 	limits := resourcehelper.PodLimits(o, resourcehelper.PodResourcesOptions{})
@@ -281,24 +288,25 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
 			c.setStatus(&status, s.engines)
 		}
-		// An init container that was declared with the same memory as this container is raised only together with it. So its OOM kills
-		// count for this container.
+		// If an init container was declared with the same memory as this container, Tidemark raises the two only together. So the OOM kills
+		// of the init container count for this container.
 		for _, init := range initKills {
 			if kube.FollowingInit(init.resources, spec.Resources)[size.Memory] {
 				c.kills = append(c.kills, init.run)
 			}
 		}
-		if kube.IsSizedByVPA(o.Annotations) {
+		if kube.IsSizedByVPA(o.Annotations) { // A VerticalPodAutoscaler applies its sizes, so it cannot get extra CPU at short notice.
 			c.SlowCPUResize = labelname.ResizeByVPA
 		}
 		c.boost = kube.ReadBoost(o.Annotations, spec.Name)
-		// The spec has the CPU of the boost. The boost may still have ended, if the agent has since given the same CPU for a surge.
+		// The spec has the CPU of the startup boost. The boost may have ended all the same: the agent may since have given the same amount
+		// because the container was short of CPU.
 		if c.boost.IsIn(spec.Resources) {
 			c.boost = kube.ActiveBoost(o, specs[i])
 		}
 		c.evictedUsage = kube.UsageAtEviction(o, spec.Name)
 		c.crashes = slices.DeleteFunc(c.crashes, func(crash crash) bool { return wasStopped(o, specs[i], crash.containerRun, p.resized) })
-		if isPending {
+		if isPending { // The kubelet has deferred or refused the resize, so the limit in the status stays in force.
 			c.memoryLimit = c.reported.MemoryLimit
 			p.memoryLimit += c.memoryLimit - c.MemoryLimit
 		}
@@ -313,6 +321,7 @@ type initKill struct {
 	run       containerRun
 }
 
+// killsOf returns the OOM kills that a pod's status shows for its init containers.
 func killsOf(o *corev1.Pod, inits []kube.Container) (kills []initKill) {
 	for _, init := range inits {
 		status := kube.StatusOf(o, init.Name)
@@ -327,13 +336,15 @@ func killsOf(o *corev1.Pod, inits []kube.Container) (kills []initKill) {
 // wasStopped reports whether the kubelet has ended a run on purpose, because the pod ends or a resize needs a restart. Most programs then
 // exit with an error, which must not count as a crash.
 func wasStopped(o *corev1.Pod, spec *corev1.Container, run containerRun, resized time.Time) bool {
-	const stopTime = 5 * time.Minute
+	const stopTime = 5 * time.Minute // A run that ends this soon after a resize is taken to have been stopped for it.
 	restartsForResize := slices.ContainsFunc(spec.ResizePolicy, func(p corev1.ContainerResizePolicy) bool { return p.RestartPolicy == corev1.RestartContainer })
 	isResize := restartsForResize && run.started.Before(resized) && !run.finished.Before(resized) && run.finished.Sub(resized) < stopTime
 	return isResize || o.DeletionTimestamp != nil || o.Status.Reason != "" || kube.Condition(o, corev1.DisruptionTarget) != nil
 }
 
-func (c *container) setStatus(status *corev1.ContainerStatus, described engines.Set) {
+// setStatus fills in the fields that come from the container's status. The descriptions of engines tell which exits mean that a program has
+// run out of memory.
+func (c *container) setStatus(status *corev1.ContainerStatus, knownEngines engines.Set) {
 	if status.Resources != nil && len(status.Resources.Requests) > 0 {
 		c.reported = kube.ResourcesOf(status.Resources)
 	}
@@ -353,7 +364,7 @@ func (c *container) setStatus(status *corev1.ContainerStatus, described engines.
 		}
 		if kube.IsCrash(end) {
 			run := containerRun{end.ContainerID, end.StartedAt.Time, end.FinishedAt.Time, end.ExitCode}
-			c.crashes = append(c.crashes, crash{run, described.RanOutOfMemory(c.signs, end)})
+			c.crashes = append(c.crashes, crash{run, knownEngines.RanOutOfMemory(c.signs, end)})
 		}
 	}
 }

@@ -23,12 +23,13 @@ import (
 
 // Some workloads belong to the custom resource of an operator, such as a database cluster. That resource may have the labels and
 // annotations that a team has set for Tidemark, and the memory settings of the database. This file watches such resources, for the
-// operators that have a description: a built-in one, or a file given with --operator.
+// operators that have a description: a built-in one, or a file given with --operator. A description says how to recognize the objects of an
+// operator, and where its resource has those settings. An engine is the program in a container, such as PostgreSQL.
 
 // customResource is what the source needs of a custom resource that has a description.
 type customResource struct {
 	ref      kube.Ref
-	settings map[string]*engines.ConfigMap // of engines, by container
+	settings map[string]*engines.ConfigMap // the memory settings of engines, by container, parsed like those in a ConfigMap
 	metadata resourceMetadata
 }
 
@@ -53,8 +54,8 @@ func (c *cluster) setResource(ref kube.Ref, resource *customResource) {
 	if after.template.Name != "" {
 		c.templateUsers.add(after.template, ref)
 	}
-	c.markUsersChanged(ref)
-	if !reflect.DeepEqual(before, after) { // Most changes are of the status.
+	c.markUsersChanged(ref)                // Its pods may have other memory settings now.
+	if !reflect.DeepEqual(before, after) { // Most updates change only the status, which does not matter here.
 		c.markChanged(ref)
 		c.changedNamespaces[ref.Namespace] = true
 	}
@@ -104,13 +105,14 @@ func (l *resourceLink) startWatch() {
 // operatorWatch watches the custom resources of an operator. It starts with the first object that belongs to one, as most clusters do
 // not have the operator.
 type operatorWatch struct {
-	kind     *operator.Kind
-	resource string
-	needed   chan struct{}
-	start    func()
+	kind     *operator.Kind // the operator's description
+	resource string         // the name of the resource, as in messages
+	needed   chan struct{}  // closed once an object has been seen to belong to such a resource
+	start    func()         // closes needed; may be called many times
 }
 
-// newOperatorWatches returns a watch for each kind of custom resource that is described in one of the files or built in. A file wins.
+// newOperatorWatches returns a watch for each kind of custom resource that is described in one of the files or built in. If both describe a
+// kind, the file is used.
 func newOperatorWatches(files []string) (watches []*operatorWatch, err error) {
 	var kinds []*operator.Kind
 	for _, file := range files {
@@ -131,6 +133,7 @@ func newOperatorWatches(files []string) (watches []*operatorWatch, err error) {
 	return watches, nil
 }
 
+// newOperatorInformers adds an informer for each described kind and each watched namespace. It stays idle until its kind is needed.
 func (s *source) newOperatorInformers() error {
 	client, err := dynamic.NewForConfig(s.Cluster)
 	if err != nil {
@@ -177,6 +180,7 @@ func firstServed(host string, versions []dynamic.ResourceInterface) watch.Client
 	}
 }
 
+// stripResource reduces a custom resource to a *customResource, so that its informer takes little memory.
 func (s *source) stripResource(kind *operator.Kind, object runtime.Object) any {
 	o, ok := object.(*unstructured.Unstructured)
 	if !ok {

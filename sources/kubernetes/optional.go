@@ -13,12 +13,13 @@ import (
 // The source cannot work without its watches of pods and their controllers. Other watches, such as those of HorizontalPodAutoscalers and
 // ConfigMaps, are optional: they may be slow or forbidden, and a signal such as an OOM kill never waits for them.
 //
-// While an optional watch is behind, a service keeps what was known of it. It also gets a label that stops the scale-downs which an object
-// that the source has not seen might forbid.
+// A service is what the source reports to the server: one container of a workload, with its size and labels. While an optional watch is
+// behind, a service keeps the labels that came from that watch. It also gets a label that stops scale-downs, because an object that the
+// source has not seen, such as a new autoscaler, might forbid them.
 
-// maxLag is how long an optional watch may miss changes before it counts as behind. It is also how long a new size waits for such a watch,
-// unless its service has a signal. Without that wait, every start of the source and every change of a ConfigMap would add two sizes to the
-// history of a service: one with the label that stops scale-downs, and one without.
+// maxLag is how long an optional watch may miss changes before it counts as behind. It is also how long the report of a service waits for a
+// watch that is behind, unless the service has a signal. Without that wait, every start of the source and every change of a ConfigMap would
+// add two entries to the service's history: one with the label that stops scale-downs, and one without.
 const maxLag = 5 * time.Second
 
 const (
@@ -31,6 +32,7 @@ type cost struct{ whileDenied, whileBehind string }
 
 const settingsBehind = "the memory of the services that may have a setting there is not scaled down"
 
+// teamsUnknown is the cost of the watch of namespaces. A rescue is an urgent raise, as after an OOM kill.
 const teamsUnknown = "the annotations of namespaces are unknown, so services whose policy has teams.may_set get only rescues"
 
 // optional are the built-in resources that the source can do without.
@@ -44,6 +46,7 @@ var optional = map[string]cost{
 	"jobs":             {"workloads that run Jobs are left out", "workloads that run Jobs are not scaled down, and new ones are left out"},
 }
 
+// operatorCost is the cost of the watch of an operator's custom resources. A hold is a person's request to stop all changes.
 var operatorCost = cost{
 	"their labels, annotations and memory settings are unknown, so a hold or a team's setting on them stops only the Kubernetes agent",
 	"their workloads are not scaled down",
@@ -60,7 +63,7 @@ const (
 
 func (i *informer) findState() watchState {
 	switch {
-	case i.operator != nil && !i.operator.isNeeded():
+	case i.operator != nil && !i.operator.isNeeded(): // No object belongs to this operator, so its watch has not started and misses nothing.
 		return current
 	case i.IsDenied():
 		return denied
@@ -88,7 +91,7 @@ func (s *source) checkWatchesLocked() {
 			hasChanged = hasChanged || state != i.state
 			i.state = state
 			var warning error
-			if state == behind && i.Lag() > maxLag {
+			if state == behind && i.Lag() > maxLag { // A watch that has only just started needs no warning.
 				warning = fmt.Errorf("the watch of %s is behind; meanwhile, %s", i.subject, i.cost.whileBehind)
 			}
 			s.Monitor.SetWarning("lag of "+i.subject, warning)
@@ -109,12 +112,12 @@ func (s *source) markScopeLocked(scope string) {
 	}
 	for _, r := range s.cluster.replicas {
 		if scope == "" || scope == r.controller.Namespace {
-			r.forgetEngines()
+			r.forgetEngines() // The cached memory settings of its containers may depend on the watch.
 		}
 	}
 }
 
-// stateLocked returns the state of an optional watch in a namespace. One that the source was told to skip is current.
+// stateLocked returns the state of an optional watch in a namespace. A watch that the source was configured to skip counts as current.
 func (s *source) stateLocked(namespace, resource string) watchState {
 	for _, i := range s.informersOf(namespace) {
 		if i.resource == resource {
@@ -124,7 +127,8 @@ func (s *source) stateLocked(namespace, resource string) watchState {
 	return current
 }
 
-// behindForWorkloadLocked returns the resource of a watch that is behind and may know more about a workload as a whole, or "".
+// behindForWorkloadLocked returns the resource of a watch that is behind and concerns all containers of a workload, or "". Those are the
+// watches of autoscalers, of the workload's Jobs, and of the custom resource that it belongs to.
 func (s *source) behindForWorkloadLocked(ref kube.Ref) string {
 	resources := []string{autoscalersResource}
 	if s.cluster.runsJobs(ref) {
@@ -141,7 +145,8 @@ func (s *source) behindForWorkloadLocked(ref kube.Ref) string {
 	return ""
 }
 
-// awaitsWatchesLocked reports whether a service set (a main service with its sidecars) should wait a little longer for an optional watch.
+// awaitsWatchesLocked reports whether the report of a service set (the services of one workload) should wait a little longer for an
+// optional watch. It also keeps track of how long the set has waited.
 func (s *source) awaitsWatchesLocked(set *serviceSet) bool {
 	if !s.isBehindLocked(set) {
 		set.behindSince = time.Time{}
@@ -153,6 +158,8 @@ func (s *source) awaitsWatchesLocked(set *serviceSet) bool {
 	return time.Since(set.behindSince) < maxLag
 }
 
+// isBehindLocked reports whether any watch that a service set depends on is behind, including those of the ConfigMaps that may configure
+// the memory of its containers.
 func (s *source) isBehindLocked(set *serviceSet) bool {
 	for ref := range set.workloads {
 		if s.behindForWorkloadLocked(ref) != "" || s.stateLocked(ref.Namespace, namespacesResource) == behind {
@@ -184,11 +191,12 @@ func (s *source) setsWithSignalsLocked() map[string]bool {
 // addWatchedFactsLocked adds the labels that come from optional watches to facts, which become labels of a container's service. For a watch
 // that is not current, the previous labels stay. For one that is behind, it also adds the labels that stop scale-downs.
 func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, replicas []*replica, container string, previous map[string]string) {
-	hold := func(label, resource string) {
+	stopScaleDown := func(label, resource string) {
 		if facts[label] == "" {
 			facts[label] = resource
 		}
 	}
+	// These two labels stop scale-downs. Their value names what is missing: a series of cAdvisor, or the resource of a watch.
 	for _, label := range []string{labelname.CPUDataMissing, labelname.MemoryDataMissing} {
 		// A container that is not measured keeps its previous labels, so facts may still name a watch that has caught up since.
 		if s.isWatchedResource(facts[label]) {
@@ -197,21 +205,22 @@ func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, re
 	}
 	maps.Copy(facts, s.autoscalerLabelsLocked(ref, replicas, container, previous))
 	if resource := s.behindForWorkloadLocked(ref); resource != "" {
-		hold(labelname.CPUDataMissing, resource)
-		hold(labelname.MemoryDataMissing, resource)
+		stopScaleDown(labelname.CPUDataMissing, resource)
+		stopScaleDown(labelname.MemoryDataMissing, resource)
 	}
 	for _, r := range replicas {
 		i := r.indexOf(container)
 		if i < 0 {
 			continue
 		}
+		// The engine is the program in the container, such as a JVM. A ConfigMap or a custom resource may say how much memory it uses.
 		resource, state := s.engineSourceLocked(r, i)
 		if state != current && previous[labelname.Engine] != "" {
 			facts[labelname.Engine] = previous[labelname.Engine]
 		}
 		if state == behind {
 			facts[labelname.SettingIsDefault] = previous[labelname.SettingIsDefault]
-			hold(labelname.MemoryDataMissing, resource)
+			stopScaleDown(labelname.MemoryDataMissing, resource)
 		}
 	}
 }

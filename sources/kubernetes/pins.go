@@ -29,15 +29,16 @@ type nodePins struct {
 	budgets      map[string][]labels.Selector  // those that allow no eviction, by namespace
 	system       []labels.Selector             // all budgets of kube-system
 	local, zonal map[types.NamespacedName]bool // PersistentVolumeClaims whose volume is tied to one node, or to a zone
-	needs        *replicaNeeds                 // nil if the budgets could not be read
-	notes        []string                      // what could not be read
+	needs        *replicaNeeds                 // the fewest replicas that the budgets allow; nil if they could not be read
+	notes        []string                      // sentences for the reader of the estimate, about what could not be read
 }
 
+// readPins lists all PodDisruptionBudgets and PersistentVolumes. If a list fails, the result has a note about that.
 func (s *source) readPins(ctx context.Context) *nodePins {
 	p := &nodePins{budgets: map[string][]labels.Selector{}, local: map[types.NamespacedName]bool{}, zonal: map[types.NamespacedName]bool{}}
 	read := func(client rest.Interface, resource string, add func(runtime.Object)) (isRead bool) {
 		pages := pager.New(watch.RESTClient(client, resource, corev1.NamespaceAll, "").List)
-		pages.PageBufferSize = 0
+		pages.PageBufferSize = 0 // Pages are not fetched ahead, which saves memory.
 		err := pages.EachListItem(ctx, metav1.ListOptions{}, func(object runtime.Object) error {
 			add(object)
 			return nil
@@ -65,6 +66,8 @@ func (s *source) readPins(ctx context.Context) *nodePins {
 	return p
 }
 
+// addBudget records a budget if it permanently allows no eviction. It also records each budget of kube-system, because the Cluster
+// Autoscaler evicts a pod of that namespace only if the pod has a budget.
 func (p *nodePins) addBudget(budget *policyv1.PodDisruptionBudget) {
 	selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
 	if err != nil {
@@ -82,9 +85,10 @@ func (p *nodePins) addBudget(budget *policyv1.PodDisruptionBudget) {
 	p.budgets[budget.Namespace] = append(p.budgets[budget.Namespace], selector)
 }
 
+// addVolume records the claim of a volume that is tied to a node or a zone.
 func (p *nodePins) addVolume(volume *corev1.PersistentVolume) {
 	if volume.Spec.ClaimRef == nil || volume.Status.Phase == corev1.VolumeReleased {
-		return // A released volume still names its claim, which may have been made anew with another one.
+		return // A released volume still names its claim, but a new claim of that name may be bound to another volume.
 	}
 	affinity := volume.Spec.NodeAffinity
 	if affinity == nil || affinity.Required == nil {
@@ -110,7 +114,7 @@ func namesNode(term corev1.NodeSelectorTerm) bool {
 // pinOf returns what keeps a pod on its node, or "".
 func (p *nodePins) pinOf(namespace string, placed *placement) nodepool.Pin {
 	switch {
-	case placed.pin != "":
+	case placed.pin != "": // The pod has an annotation against eviction, or no controller.
 		return placed.pin
 	case placed.isDaemon:
 		return "" // It is not evicted, and its volumes go with its node.
@@ -141,7 +145,7 @@ func isCovered(budgets []labels.Selector, placed *placement) bool {
 	return slices.ContainsFunc(budgets, func(budget labels.Selector) bool { return budget.Matches(set) })
 }
 
-// countClaims returns how many of some claims a pod has.
+// countClaims returns how many of the given PersistentVolumeClaims a pod mounts.
 func countClaims(claims map[types.NamespacedName]bool, namespace string, placed *placement) (count int) {
 	for _, name := range placed.claims {
 		if claims[types.NamespacedName{Namespace: namespace, Name: name}] {

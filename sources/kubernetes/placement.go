@@ -14,18 +14,20 @@ import (
 	"github.com/tidemark-project/tidemark/internal/report/nodepool"
 )
 
-// placement is what the estimate of saved nodes needs of a pod: the requests that it reserves on its node, and what keeps it from moving to
-// another one. For a pod that belongs to no service, the source keeps nothing else.
+// placement is what the server needs of a pod to estimate how many nodes the recommended sizes would save: the requests that the pod
+// reserves on its node, and what keeps it from moving to another node. For a pod that belongs to no workload, the source keeps nothing
+// else.
 type placement struct {
 	node               string
 	containers         []placedContainer
-	overhead, requests nodepool.Resources
-	labels             []unique.Handle[label] // for the selectors of budgets; replicas share them
-	claims             []string
-	other              map[string]float64    // its requests besides CPU and memory
-	selector           unique.Handle[string] // from selectorOf
-	pin                nodepool.Pin
+	overhead, requests nodepool.Resources     // spec.overhead, and the requests of the pod as a whole in spec.resources
+	labels             []unique.Handle[label] // for the selectors of PodDisruptionBudgets; interned, so replicas share them
+	claims             []string               // the names of its PersistentVolumeClaims
+	other              map[string]float64     // its requests besides CPU and memory
+	selector           unique.Handle[string]  // its node selector and node affinity, as JSON
+	pin                nodepool.Pin           // why a node autoscaler may not evict it, as far as the pod itself shows; or ""
 
+	// isDaemon is true for the pods of DaemonSets and for static pods, which come and go with their node.
 	isDaemon, spreadsOverNodes, spreadsOverZones, selectsOneNode, isSafeToEvict, hasLocalStorage bool
 }
 
@@ -43,7 +45,7 @@ func (c *Config) placementOf(o *corev1.Pod, owner ownerRef) *placement {
 	if !c.reportsNodes() || o.Spec.NodeName == "" || !kube.IsLive(o) {
 		return nil
 	}
-	kube.DropHugeQuantities(&o.Spec)
+	kube.DropHugeQuantities(&o.Spec) // The API server accepts an amount such as 1e3000000, whose sums would be huge.
 	_, isStatic := o.Annotations[corev1.MirrorPodAnnotationKey]
 	p := &placement{
 		node: o.Spec.NodeName, containers: placedContainersOf(o), overhead: amountOf(o.Spec.Overhead), pin: nodepool.PodPin(o.Annotations),
@@ -54,7 +56,7 @@ func (c *Config) placementOf(o *corev1.Pod, owner ownerRef) *placement {
 	}
 	isBare := owner.Kind == "" && !isStatic
 	p.isSafeToEvict = o.Annotations[kube.SafeToEvictAnnotation] == "true"
-	if isBare && p.pin == "" && !p.isSafeToEvict {
+	if isBare && p.pin == "" && !p.isSafeToEvict { // Nothing would replace it after an eviction.
 		p.pin = nodepool.NoOwner
 	}
 	for name, value := range o.Labels {
@@ -69,7 +71,7 @@ func (c *Config) placementOf(o *corev1.Pod, owner ownerRef) *placement {
 		p.other = addOtherResources(p.other, container.Resources.Requests)
 	}
 	p.selectsOneNode, p.hasLocalStorage = selectsOneNode(&o.Spec), hasLocalStorage(o)
-	if !p.isDaemon && !p.selectsOneNode {
+	if !p.isDaemon && !p.selectsOneNode { // The estimate never moves the others, so their selectors do not matter.
 		p.selector = selectorOf(&o.Spec)
 	}
 	keys := spreadKeys(o)
@@ -82,7 +84,8 @@ func amountOf(list corev1.ResourceList) nodepool.Resources {
 	return nodepool.Resources{CPUMillis: list.Cpu().MilliValue(), MemoryBytes: list.Memory().Value()}
 }
 
-// addOtherResources adds the amounts besides CPU and memory to some sums, which stay nil while there are none.
+// addOtherResources adds the amounts of resources other than CPU and memory, such as GPUs, to sums, and returns that map. A nil map stays
+// nil if there are none.
 func addOtherResources(sums map[string]float64, list corev1.ResourceList) map[string]float64 {
 	for name, amount := range list {
 		if name == corev1.ResourceCPU || name == corev1.ResourceMemory {
@@ -127,9 +130,10 @@ func placedContainersOf(o *corev1.Pod) []placedContainer {
 	return containers
 }
 
-// spreadKeys returns the labels of nodes over whose values the replicas of a pod are spread. A preference counts, because Karpenter
-// removes no node against one.
+// spreadKeys returns the topology keys, such as kubernetes.io/hostname, over which the replicas of a pod are spread. A mere preference
+// counts too, because Karpenter removes no node if that would violate one.
 func spreadKeys(o *corev1.Pod) (keys []string) {
+	// A rule spreads the replicas only if its selector matches the pod itself.
 	add := func(key string, pods *metav1.LabelSelector) {
 		if selector, err := metav1.LabelSelectorAsSelector(pods); err == nil && selector.Matches(labels.Set(o.Labels)) {
 			keys = append(keys, key)

@@ -12,24 +12,29 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// The pods of a DaemonSet may need very different sizes on different nodes. So a DaemonSet that runs in several node pools is split: it
-// gets a service for each pool. It also keeps the service for all of its pods, which is called the whole, and which gets a copy of every
-// pool's samples. A policy may name the node label that tells the pools apart, so the source asks the server for that.
+// A service is what Tidemark sizes: normally one container of a workload, with all its replicas. But the pods of a DaemonSet may need very
+// different sizes on different nodes. So a DaemonSet that runs in several node pools is split: it gets a service for each pool. It also
+// keeps the service for all of its pods, which is called the whole, and which gets a copy of every pool's samples.
+//
+// The user's sizing policy may name the node label that tells the pools apart. Only the server has the policies, so the source asks it for
+// that label.
 
 const daemonSetKind = "DaemonSet"
 
 // part is the pods of a workload in one pool, or all of them.
 type part struct {
 	pool     string
-	top      *controller // nil for a custom resource
-	replicas []*replica  // those that are live, oldest first
+	top      *controller // the workload; nil for a custom resource
+	replicas []*replica  // the pods that have neither finished nor are being deleted, oldest first
 }
 
-// partsOf returns the part for each pool, and under "" that with all pods.
+// partsOf returns the part for each pool, and under the key "" the part with all pods.
 func (c *cluster) partsOf(ref kube.Ref, split kube.Split) map[string]*part {
 	whole := &part{top: c.controllers[ref], replicas: c.liveReplicas(ref)}
 	parts := map[string]*part{"": whole}
 	for _, pool := range split.Pools {
+		// The agent records the size for new pods in annotations of the DaemonSet, separately for each pool. So each pool gets a copy of
+		// the workload that knows the prefix of its annotations.
 		top := *whole.top
 		top.poolNotePrefix = split.NotePrefixOf(pool)
 		parts[pool] = &part{pool: pool, top: &top}
@@ -43,7 +48,8 @@ func (c *cluster) partsOf(ref kube.Ref, split kube.Split) map[string]*part {
 }
 
 // nextSplit returns the pools into which a workload is to be split. Until the server has said which node label the policy names, the source
-// keeps the label of the previous split, and does not split a DaemonSet for the first time.
+// keeps the label of the previous split, and does not split a DaemonSet for the first time. name is that of the workload's main service.
+// poolLabel is the source's own configured label for node pools.
 func (set *serviceSet) nextSplit(name string, w *kube.Workload, placement kube.Placement, poolLabel string) kube.Split {
 	previous := kube.SplitOf(set.previous(name).GetLabels())
 	switch {
@@ -92,7 +98,8 @@ func appendWithWhole(batch []model.Sample, sample model.Sample, pool string) []m
 	return batch
 }
 
-// readNodeLabels asks the server for the node labels of the DaemonSets: at once for a new one, and every minute for all.
+// readNodeLabels asks the server which node label the policy of each DaemonSet names. It asks at once for a new DaemonSet, and then every
+// minute. A DaemonSet whose label has changed is marked to be computed again.
 func (s *source) readNodeLabels(ctx context.Context) error {
 	daemonSets := s.nextDaemonSets()
 	if len(daemonSets) == 0 {
@@ -118,6 +125,7 @@ func (s *source) readNodeLabels(ctx context.Context) error {
 	return nil
 }
 
+// nextDaemonSets returns the last reports of the DaemonSets whose node label is due to be read. It forgets DaemonSets that are gone.
 func (s *source) nextDaemonSets() (due []*tidemarkv1.Allocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

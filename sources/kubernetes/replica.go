@@ -10,8 +10,11 @@ import (
 )
 
 // This file compares each version of a pod with the previous one, to find the OOM kills, crashes and evictions that are new. These become
-// signals, for which the server evaluates the service at once. The hard part is to tell at which memory limit a kill happened if the pod
-// was being resized (see limitHistory). A run is one start of a container, until it ends.
+// signals: events for which the server evaluates the container's size at once. A run is one start of a container, until it ends.
+//
+// The hard part is to tell at which memory limit a kill happened if the pod was being resized, because the pod's status lags the node. So
+// each pod has a history of its limits, with one revision for each resize. A revision is confirmed once something shows that it has reached
+// the pod's cgroup. Limits may include nudges: a few pages that Tidemark's agent adds to make the kubelet apply a limit again.
 
 const (
 	// exitKilled is the exit code of a process that got SIGKILL.
@@ -24,31 +27,32 @@ const (
 type replica struct {
 	*pod // the latest version
 
-	job              *controller      // nil unless a Job with a controller has made it; it outlives that Job
+	job              *controller      // the Job that has made the pod, if that has a controller; kept after the Job is deleted
 	states           []containerState // in the order of the pod's containers, which never changes
 	limits           limitHistory
-	sawEviction      bool
+	sawEviction      bool      // its eviction has been reported
 	onlyBoosted      bool      // its only resize so far, if any, has ended its startup boost (extra CPU for its start)
 	fastScrapesUntil time.Time // its node is scraped more often until then
 }
 
+// containerState is what the source has learned about one container of a pod.
 type containerState struct {
 	resources     kube.Resources // after the last complete resize, without a startup boost
 	cpu           cpuState
-	lastKill      time.Time
-	killedAt      int64 // the limit of the last OOM kill; 0 if that is unknown
-	confirmedKill int64 // killedAt, if the pod's cgroup has shown that a resize to it took effect
-	shortAt       int64 // the highest limit at which it has run out of memory, or was about to
-	lastCrash     time.Time
-	lastStart     time.Time
+	lastKill      time.Time // when the last reported OOM kill happened
+	killedAt      int64     // the limit of the last OOM kill; 0 if that is unknown
+	confirmedKill int64     // killedAt, if the pod's cgroup has shown that a resize to it took effect
+	shortAt       int64     // the highest limit at which it has run out of memory, or was about to
+	lastCrash     time.Time // when the last reported crash happened
+	lastStart     time.Time // when it was last seen to start
 	// staleLimit is an old limit that has stayed in force in the pod's cgroup: a run was killed at it, although it had started with a
 	// higher one in its spec. It is 0 once a higher limit is in force.
 	staleLimit int64
-	childKills string // the last run in which a child process was killed
-	meter      meter
-	coverage   coverage
-	configured *configured    // nil unless a ConfigMap has given it a setting
-	engine     *matchedEngine // nil until it is needed
+	childKills string         // the ID of the last run in which a child process was OOM-killed
+	meter      meter          // turns cAdvisor's measurements into usage
+	coverage   coverage       // which series cAdvisor lacks for it
+	configured *configured    // the memory setting, such as -Xmx, that a ConfigMap has given to its run; or nil
+	engine     *matchedEngine // the program that it runs, such as a JVM; nil until that is needed
 }
 
 // signal is a sample that calls for an evaluation at once.
@@ -57,11 +61,11 @@ type signal struct {
 	container int
 	metric    string
 	time      time.Time
-	value     int64
+	value     int64         // usually the memory limit at that time, in bytes
 	reads     float64       // for thrashing: the reads from disk per second of CPU
 	killed    *containerRun // set while the limit of an OOM kill is not decided
-	seen      time.Time
-	pool      string // of its service, once that is known
+	seen      time.Time     // when the source queued it
+	pool      string        // for a DaemonSet that is sized by node pool, the pod's pool; set when the signal is sent
 }
 
 func newReplica(p *pod) *replica {
@@ -73,7 +77,7 @@ func newReplica(p *pod) *replica {
 		}
 		if c.boost.IsIn(applied) {
 			r.states[i].cpu.boost, r.onlyBoosted = c.boost, p.resized.IsZero()
-		} else if c.boost != nil {
+		} else if c.boost != nil { // The boost is over, and the last resize is taken to have ended it.
 			r.states[i].cpu.boostEnd = p.resized.Add(slowResize)
 		}
 		r.states[i].setResources(applied, c.boost, time.Now())
@@ -98,10 +102,11 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 		if c.CPU() != before.CPU() {
 			state.cpu.patched = now
 		}
+		// The resources in the spec count only once the kubelet has applied them.
 		if !p.resizing || p.resized.IsZero() || c.reported == c.Resources {
-			had := state.resources
+			earlier := state.resources
 			state.setResources(c.Resources, c.boost, now)
-			r.onlyBoosted = r.onlyBoosted && state.resources == had
+			r.onlyBoosted = r.onlyBoosted && state.resources == earlier
 		}
 		for _, killed := range c.kills {
 			// Once a child process was OOM-killed, the container is marked as OOMKilled however it ends later. That kill has been reported
@@ -119,6 +124,8 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 			}
 		}
 		if c.running.started.After(state.lastStart) {
+			// All containers of the pod were restarted together, and the status does not say why. Unless the cause has been reported, the
+			// restart counts as a crash of unknown cause.
 			if c.hidesEnd && !r.sawWhyRunEnded(i) {
 				signals = append(signals, &signal{replica: r, container: i, metric: model.MetricCrash, time: c.running.started, value: model.UnknownCause})
 			}
@@ -146,7 +153,8 @@ func isNewEnd[Run interface{ end() time.Time }](run Run, previous []Run, latest 
 	return model.IsAhead(latest) && !model.IsAhead(run.end()) && !wasShown
 }
 
-// sawWhyRunEnded reports whether a container has crashed, or any of its pod was OOM-killed, since it was last seen to start.
+// sawWhyRunEnded reports whether the container has crashed, or any container of its pod was OOM-killed, since the container was last seen
+// to start.
 func (r *replica) sawWhyRunEnded(container int) bool {
 	started := r.states[container].lastStart
 	for i := range r.states {
@@ -157,23 +165,24 @@ func (r *replica) sawWhyRunEnded(container int) bool {
 	return r.states[container].lastCrash.After(started)
 }
 
-// postponeResize moves the time from which the latest resize may be in force, if a new status shows that the kubelet has not applied it
-// yet. The container may already be dead at that point. If the pod's cgroup gets the new limit afterwards, the kill must not count at that
-// limit.
+// postponeResize corrects the time from which the latest resize may be in force (latest.since). If a new status shows a running container
+// that still has the old limit, that time moves a few seconds into the future. The reason is that the container may be dead already. If the
+// pod's cgroup gets the new limit afterwards, the kill must not count at that limit.
 func (r *replica) postponeResize(previous *pod, now time.Time) {
 	latest := r.limits.latest()
-	if len(r.limits.revisions) == 1 {
+	if len(r.limits.revisions) == 1 { // No resize has been seen.
 		return
 	}
 	for i, c := range r.containers {
 		before, isRunning := previous.containers[i], c.running != containerRun{}
-		isNews := c.running != before.running || c.isActuating != before.isActuating
+		statusChanged := c.running != before.running || c.isActuating != before.isActuating
 		switch {
-		case isRunning && isNews && c.reported.MemoryLimit < latest.containers[i]:
+		case isRunning && statusChanged && c.reported.MemoryLimit < latest.containers[i]:
 			latest.pending, latest.since = now, now.Add(slowResize)
 		case !isRunning && c.hasStarted && !before.hasStarted: // the kubelet finishes creating a container with the old spec
 			latest.since = now
-		case !isRunning && c.running != before.running && latest.since.After(now): // the next run may follow within a second
+		// The run has ended. The next one may start within a second and have the new limit, so the postponement is over.
+		case !isRunning && c.running != before.running && latest.since.After(now):
 			latest.since = now
 		}
 	}
@@ -186,7 +195,7 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 		before := previous.containers[i]
 		hasChanged := c.reported.MemoryLimit != before.reported.MemoryLimit || c.reported.MemoryRequest != before.reported.MemoryRequest
 		switch {
-		case c.running == containerRun{}:
+		case c.running == containerRun{}: // The status of a container that is down proves nothing.
 		case c.running == before.running && hasChanged:
 			r.limits.confirmReported(r.pod, now)
 		case c.memoryLimit < c.reported.MemoryLimit:
@@ -248,7 +257,8 @@ func (s *signal) recordShortage() {
 	}
 }
 
-// decideLimit chooses the limit of an OOM kill that was uncertain when the kill was seen, with what is known by now.
+// decideLimit chooses the limit of an OOM kill that was uncertain when the kill was seen, with what is known by now. If that is less than
+// the spec had when the run started, a raise has not reached the pod's cgroup, and the limit is recorded as stale.
 func (s *signal) decideLimit() {
 	s.replica.limits.assume(*s.killed)
 	s.value, _ = s.replica.limits.at(s.container, s.time)
@@ -274,14 +284,15 @@ func (r *replica) forgetStaleLimits() (changed bool) {
 	return changed
 }
 
-// killedContainers returns the containers that have run out of memory, with the limits that they have now.
+// killedContainers returns the containers that have run out of memory, with the limits that they have now. AtOwnersLimit says that the last
+// kill was at the present limit, and that this limit is not one that Tidemark's agent has set.
 func (r *replica) killedContainers() (killed []kube.KilledContainer) {
 	for i, c := range r.containers {
 		state := &r.states[i]
 		hasFilledHeap := slices.ContainsFunc(c.crashes, func(crashed crash) bool { return crashed.outOfMemory })
 		if !state.lastKill.IsZero() || state.childKills != "" || hasFilledHeap {
 			limit := cmp.Or(state.staleLimit, state.resources.MemoryLimit)
-			isAtLimit := r.resizer == "" || state.killedAt == limit // A pod that was never resized has had no other.
+			isAtLimit := r.resizer == "" || state.killedAt == limit // A pod that was never resized has had no other limit.
 			killed = append(killed, kube.KilledContainer{
 				Pod: r.name, Container: c.Name, MemoryLimit: limit, ConfirmedLimit: state.confirmedKill, HasStaleLimit: state.staleLimit > 0,
 				AtOwnersLimit: isAtLimit && !r.hasAgentsMemory(i),
@@ -291,7 +302,7 @@ func (r *replica) killedContainers() (killed []kube.KilledContainer) {
 	return killed
 }
 
-// shortages returns the containers that have run out of memory or were about to, with the highest limit of that.
+// shortages returns the containers that have run out of memory or were about to, each with the highest limit at which that happened.
 func (r *replica) shortages() (found []kube.Shortage) {
 	for i, c := range r.containers {
 		if limit := r.states[i].shortAt; limit > 0 {

@@ -43,8 +43,9 @@ func (s scrape) hasQuotas() bool {
 	return false
 }
 
-// dropConstantPressure treats the series of memory and I/O pressure as missing if all counters of waiting on the node are 0, even those for
-// CPU. The kernel then does not measure pressure.
+// dropConstantPressure handles a kernel that does not measure pressure (PSI), for which cAdvisor reports zeros. If all counters of waiting
+// on the node are 0, even those for CPU, it marks the series of memory and I/O pressure as missing. Otherwise the zeros would pass for
+// proof that no container is short of memory.
 func (s scrape) dropConstantPressure() {
 	for _, m := range s {
 		if m.waitingSeconds+m.memoryWaitSeconds+m.ioWaitSeconds > 0 {
@@ -100,6 +101,7 @@ func (s scrape) addLine(line []byte, now time.Time) error {
 		return errMalformedLine
 	}
 	labels := line[open+1 : end]
+	// The same series also counts minor page faults.
 	if kind == majorFaultsSeries && string(findLabel(labels, "failure_type")) != "pgmajfault" {
 		return nil
 	}
@@ -130,8 +132,8 @@ func findLabel(labels []byte, wanted string) []byte {
 	return nil
 }
 
-// findPlainLabel is the quick way to a label that is written as kubelets do. It returns nil if the text that it finds may be a part of
-// another label's value.
+// findPlainLabel is the fast path of findLabel, for a label in the form that kubelets write: ,name="value". It returns nil if that text is
+// absent, or may be inside another label's value: after an odd number of quotes, or after any escape.
 func findPlainLabel(labels []byte, wanted string) []byte {
 	start := bytes.Index(labels, []byte(","+wanted+`="`))
 	if start < 0 {
@@ -157,7 +159,7 @@ func cutQuoted(text []byte) (before, quoted, after []byte) {
 		}
 		end += next
 		backslashes := end - len(bytes.TrimRight(text[:end], `\`))
-		if backslashes%2 == 0 {
+		if backslashes%2 == 0 { // The quote is not escaped.
 			return text[:open], text[open+1 : end], text[end+1:]
 		}
 	}
@@ -202,17 +204,18 @@ func (s scrape) add(kind series, cgroup []byte, value float64, unixMilli int64, 
 		s[string(id)] = m
 	}
 	m.set(kind, value)
+	// The lines of one cgroup may have different timestamps. The measurement takes that of the working set, or else that of CPU usage.
 	standsInForWorkingSet := kind == cpuSeries && !m.has.includes(workingSetSeries)
-	isClock := kind == workingSetSeries || standsInForWorkingSet
-	if isClock && unixMilli > 0 {
+	setsTime := kind == workingSetSeries || standsInForWorkingSet
+	if setsTime && unixMilli > 0 {
 		m.time = time.UnixMilli(unixMilli)
 	}
 	return nil
 }
 
-// cgroupOwner returns the ID of the container or the UID of the pod that a cgroup belongs to. With the cgroupfs driver, their
-// paths end in ID and podUID; with systemd, in cri-containerd-ID.scope and kubepods-burstable-podUID.slice. It writes the result
-// over the path.
+// cgroupOwner returns the ID of the container or the UID of the pod that a cgroup belongs to. With the cgroupfs driver, their paths end in
+// <ID> and pod<UID>. With systemd, they end in cri-containerd-<ID>.scope and kubepods-burstable-pod<UID>.slice. The result is a part of the
+// given path, which is changed in place to save an allocation.
 func cgroupOwner(cgroup []byte) []byte {
 	if string(cgroup) == "/" { // The node itself shows whether the kernel measures pressure.
 		return cgroup
@@ -230,7 +233,7 @@ func cgroupOwner(cgroup []byte) []byte {
 		return name
 	}
 	for i, c := range uid {
-		if c == '_' { // systemd reserves the dash.
+		if c == '_' { // The UID's dashes are written as underscores, because systemd reserves the dash.
 			uid[i] = '-'
 		}
 	}

@@ -31,7 +31,7 @@ func selectorOf(spec *corev1.PodSpec) (selector unique.Handle[string]) {
 	return unique.Make(string(encoded))
 }
 
-// poolSelectors are the selectors that the pods of each pool have.
+// poolSelectors are the node selectors and affinities that the pods of each node pool have, by pool and then by their JSON.
 type poolSelectors map[string]map[string]nodeaffinity.RequiredNodeAffinity
 
 func (s poolSelectors) add(pool string, selector unique.Handle[string]) {
@@ -48,8 +48,9 @@ func (s poolSelectors) add(pool string, selector unique.Handle[string]) {
 	}
 }
 
-// classOf returns the class of a node. If the node fails to match some selectors of its pool's pods, the class begins with a fingerprint of
-// those selectors. So the estimate moves no pod to a node that the pod does not select.
+// classOf returns the class of a node. It starts from the class that the node has by itself, n.inPool.Class. If the node fails to match
+// some selectors of its pool's pods, a fingerprint of those selectors is put in front. Two nodes are then in one class only if the same
+// pods select them, so the estimate moves no pod to a node that the pod does not select.
 func (s poolSelectors) classOf(n *node) string {
 	candidate := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.name, Labels: n.labels}}
 	unmatched := maps.Clone(s[n.inPool.Pool])

@@ -17,13 +17,13 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// This file has the loops that write to the server. Sizes, usage, the settings of engines and signals (events such as OOM kills) each wait
-// in their own queue until the server has taken them. The server evaluates a signal at once, so the size of its service is always written
-// first.
+// This file has the loops that write to the server. They send four kinds of data about each service, which is one container of a workload:
+// its size (an Allocation), its usage, its memory setting (such as -Xmx), and its signals (events such as OOM kills). Each kind waits in
+// its own queue until the server has taken it. The server evaluates a signal at once, so the size of its service is always written first.
 
 const (
-	sizesInterval  = 250 * time.Millisecond
-	repeatInterval = time.Minute
+	sizesInterval  = 250 * time.Millisecond // how often most loops look at their queue
+	repeatInterval = time.Minute            // how often all sizes are sent again, even if they have not changed
 	usageInterval  = 10 * time.Second
 
 	sizesPerCall = 200
@@ -32,9 +32,9 @@ const (
 	maxSignals = 20_000
 	maxUsage   = 400_000 // also bounds what a large cluster can gather in one usageInterval
 
-	// cgroupTimeout is how long an OOM kill waits for a scrape of the pod's cgroup, if its limit is uncertain because of a resize. The wait
-	// costs little: a kill that is reported at the earlier limit would cause no raise, and could not be corrected, as the server keeps the
-	// first report.
+	// cgroupTimeout is how long an OOM kill during a resize waits for a scrape of the pod's cgroup, which tells whether the new limit was
+	// in force. Sending it sooner would gain nothing. The kill would be reported at the old limit, which has been raised already, and the
+	// server keeps the first report of a kill, so that could not be corrected.
 	cgroupTimeout = 20 * time.Second
 	// ownerTimeout is how long a signal waits for its pod's owners to appear in their informers.
 	ownerTimeout = time.Minute
@@ -82,6 +82,7 @@ func (s *source) send(ctx context.Context) {
 	}
 }
 
+// loadSizes reads the sizes that the server has stored, so that the source can tell what has changed while it was down.
 func (s *source) loadSizes(ctx context.Context) error {
 	return s.client.ListSizes(ctx, time.Time{}, s.addStoredSizes)
 }
@@ -108,6 +109,8 @@ func (s *source) sendSizes(ctx context.Context) error {
 	}
 }
 
+// nextSizes brings the services up to date with the cluster, and returns a batch of queued sizes. They stay queued until the server has
+// answered.
 func (s *source) nextSizes() []*tidemarkv1.Allocation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,7 +141,7 @@ func (s *source) acknowledge(batch []*tidemarkv1.Allocation, rejected ingest.Rej
 	for i, a := range batch {
 		name := a.GetService()
 		var problem error
-		if message, ok := rejections[i]; ok && kube.Exists(a) {
+		if message, ok := rejections[i]; ok && kube.Exists(a) { // The rejection of a deletion is no problem.
 			problem = fmt.Errorf("the server rejects the service %q: %s", name, message)
 		}
 		s.Monitor.SetProblem("service "+name, problem)
@@ -148,9 +151,10 @@ func (s *source) acknowledge(batch []*tidemarkv1.Allocation, rejected ingest.Rej
 
 // acknowledgeLocked takes a size that was sent off the queue, unless a newer one has replaced it there.
 //
-// In two cases the server may not regard the service's current size as its newest, so that size is queued again. Either the sent size had a
-// change time, which is from another clock than the server's. Or the queue is empty already, because the loop for signals has sent a size
-// meanwhile, and this one may have arrived after it.
+// In two cases the server may not regard the service's current size as its newest, so the current size is queued again. In the first case,
+// the sent size had a change time. That time is from another clock than the server's, and may sort before a stored size. In the second
+// case, the service is no longer in the queue, because the loop for signals has sent a size of it meanwhile. The size that is acknowledged
+// here may be older, and yet have arrived later.
 func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 	name := sent.GetService()
 	queued := s.unsent[name]
@@ -161,12 +165,16 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 	if set := s.sets[setOf(sent)]; set != nil && set.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
 		repeat := proto.CloneOf(set.previous(name))
 		if queued == sent {
-			repeat.Origin = sent.GetOrigin() // The server stores the repeat only if the report has not become its newest size.
+			// The origin says who chose the size, such as a person. Repeating it cannot count as a second change, because the server stores
+			// the repeat only if the first report has not become its newest size.
+			repeat.Origin = sent.GetOrigin()
 		}
 		s.unsent[name] = repeat
 	}
 }
 
+// addSignalsLocked queues signals and wakes the loop that sends them. For an OOM kill whose limit is still uncertain (signal.killed is
+// set), it also has the pod's node scraped at once.
 func (s *source) addSignalsLocked(signals []*signal) {
 	for _, signal := range signals {
 		signal.seen = time.Now()
@@ -210,9 +218,10 @@ func (s *source) sendSignals(ctx context.Context) error {
 	}
 	s.acknowledge(sizes, rejected)
 	var batch []model.Sample
+	// The signal of a DaemonSet that is sized by node pool is sent twice: for the pool's service, and for that of the whole DaemonSet.
 	for signal, sample := range samples {
 		batch = appendWithWhole(batch, sample, signal.pool)
-		if signal.reads > 0 {
+		if signal.reads > 0 { // A signal of thrashing comes with its rate of disk reads.
 			sample.Metric, sample.Value = model.MetricDiskReads, signal.reads
 			batch = appendWithWhole(batch, sample, signal.pool)
 		}
@@ -233,7 +242,8 @@ func (s *source) sendSignals(ctx context.Context) error {
 	return nil
 }
 
-// nextSignals returns the newest signals that are ready, and the unsent sizes of their services.
+// nextSignals returns the newest signals that are ready, each with its sample, and the unsent sizes of their services. A signal is ready
+// once its service is known and it no longer waits for a scrape.
 func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -271,9 +281,11 @@ func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocati
 	return samples, slices.Collect(maps.Values(sizes))
 }
 
-// isUselessLocked reports whether a signal should be dropped. That is so if no service has appeared for it within ownerTimeout. It is also
-// so for an OOM kill, or an exit for lack of memory, from before the first size that anybody knows. The server would count such a signal at
-// a later limit than the one at which it happened.
+// isUselessLocked reports whether a signal should be dropped. That is so if no service has appeared for it within ownerTimeout.
+//
+// It is also so for an OOM kill, or an exit for lack of memory, whose limit nobody knows: the pod was resized after the event but before
+// the source first saw the pod, and the server had no size of the service either. The server would count such a signal at a later limit
+// than the one at which it happened.
 func (s *source) isUselessLocked(signal *signal) bool {
 	r := signal.replica
 	known := s.serviceOfLocked(r, signal.container)
@@ -298,9 +310,9 @@ func (s *source) awaitsCgroupLocked(signal *signal) bool {
 		return false
 	}
 	if k := s.cluster.kubelets[signal.replica.node]; k != nil {
-		return k.err == nil
+		return k.err == nil // A failing kubelet is not worth waiting for.
 	}
-	return time.Since(s.started) < firstScrapeGrace
+	return time.Since(s.started) < firstScrapeGrace // Just after the start, the informer may not have shown the node yet.
 }
 
 func (s *source) addUsageLocked(r *replica, container int, at time.Time, usage map[string]float64) {
@@ -315,8 +327,8 @@ func (s *source) addUsageLocked(r *replica, container int, at time.Time, usage m
 	s.usage = s.keepNewest(s.usage, maxUsage)
 }
 
-func (s *source) keepNewest(buffer []sample, most int) []sample {
-	excess := max(0, len(buffer)-most)
+func (s *source) keepNewest(buffer []sample, maxLength int) []sample {
+	excess := max(0, len(buffer)-maxLength)
 	s.metrics.dropped.Add(float64(excess))
 	return buffer[excess:]
 }
@@ -326,7 +338,8 @@ func (s *source) sendUsage(ctx context.Context) error {
 	return err
 }
 
-// sendBuffer writes the samples of a buffer that s.mu guards, and returns those of the last call.
+// sendBuffer writes all samples of a buffer that s.mu guards, in as many calls as it takes. It returns the samples of the last call. After
+// a failure, the samples of that call go back into the buffer.
 func (s *source) sendBuffer(ctx context.Context, buffer *[]sample) ([]model.Sample, error) {
 	for {
 		taken, batch := s.nextSamples(buffer)
@@ -342,8 +355,8 @@ func (s *source) sendBuffer(ctx context.Context, buffer *[]sample) ([]model.Samp
 	}
 }
 
-// nextSamples takes the oldest samples out of a buffer. It returns all of them, and the batch to send, which leaves out the samples of
-// containers without a service.
+// nextSamples takes the oldest samples out of a buffer, as many as fit into one call. It returns those as taken, and as batch in the form
+// for the server. The batch leaves out the samples of containers without a service.
 func (s *source) nextSamples(buffer *[]sample) (taken []sample, batch []model.Sample) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -17,6 +17,9 @@ import (
 // This file turns the workloads of the cluster into services. A service is one container of one workload, with all its replicas. The main
 // container has the name that --service-name gives the workload, such as prod/web, and a sidecar adds its own name, as in prod/web:proxy.
 // What the source reports of a service is an Allocation: its size, its workload and its labels.
+//
+// That takes two steps. A workload that has changed is first named, which puts it into the service set of that name and marks the set as
+// stale. The services of each stale set are then computed again, and queued for the server if they differ.
 
 const (
 	// replacementGrace is how long a custom resource may be without pods before it counts as deleted.
@@ -25,17 +28,18 @@ const (
 	firstScrapeGrace = 5 * time.Second
 )
 
-// serviceSet is a main service with its sidecars and node pools, and the workloads that map to its name: one, unless they collide.
+// serviceSet holds the services that come from one name: that of the main container, those of its sidecars, and for a DaemonSet those of
+// its node pools. It normally has one workload. It has several if --service-name gives them the same name, which is a conflict.
 type serviceSet struct {
 	workloads map[kube.Ref]*kube.Workload
 	services  map[string]*service
 
 	// These are about a DaemonSet.
-	split         kube.Split
-	nodeLabel     *string // the one that its policy names, or ""; nil until the server has said
+	split         kube.Split // the node pools that are sized separately
+	nodeLabel     *string    // the node label by which its policy tells pools apart, or ""; nil until the server has said
 	nodeLabelRead time.Time
 
-	behindSince time.Time // zero unless an optional watch that it depends on is behind
+	behindSince time.Time // since when it has waited for a lagging watch, such as that of autoscalers; or zero
 }
 
 // service is what the source knows of one service.
@@ -44,13 +48,15 @@ type service struct {
 	changed    time.Time              // when the allocation was last replaced by a different one
 	wasStored  bool                   // the server had it when the source started
 	isReported bool                   // the allocation is from the cluster, not from the server
-	// template is, for each resource, what the pod template said when the pods last had its amounts or those of the agent's note, or else
-	// when the service was first reported. A template that differs from it has been edited since.
+	// template is what the pod template said when the pods were last in line with it, separately for CPU and memory. They are in line if
+	// they have the template's amounts, or those that Tidemark's agent has noted for new pods in an annotation. Until that happens, it is
+	// what the template said at the first report. If the present template differs, it has been edited since.
 	template kube.Resources
 	declared kube.Resources // what the template said at the last update
-	setting  *model.Setting // of its engine, as last queued; nil without one
+	setting  *model.Setting // the memory that its program is configured to use, such as -Xmx, as last queued; or nil
 }
 
+// previous returns the allocation that was last reported or stored for a service of the set, or nil.
 func (set *serviceSet) previous(name string) *tidemarkv1.Allocation {
 	if known := set.services[name]; known != nil {
 		return known.allocation
@@ -79,6 +85,7 @@ func (s *source) addStoredSizes(stored []*tidemarkv1.Allocation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, a := range stored {
+		// Skip the services in namespaces that this source does not watch.
 		if a.GetWorkload() == nil || len(s.informersOf(a.GetWorkload().GetNamespace())) > 0 {
 			s.staleSetLocked(setOf(a)).services[a.GetService()] = &service{allocation: a, changed: a.GetChangeTime().AsTime(), wasStored: true}
 		}
@@ -104,6 +111,7 @@ func (s *source) refreshLocked() {
 		return
 	}
 	isSynced := func(namespace string, needsJobs bool) bool {
+		// A scope is a watched namespace, or all namespaces. The namespace is covered if its own scope has synced, or all scopes have.
 		covers := func(scopes map[string]bool) bool { return len(scopes) == len(s.informers) || scopes[namespace] }
 		return covers(synced) && (!needsJobs || covers(syncedJobs))
 	}
@@ -118,13 +126,14 @@ func (s *source) refreshLocked() {
 	for name := range s.stale {
 		set := s.sets[name]
 		last := set.lastSeen()
+		// The set has no workload, so its services would be deleted. But the informers may just not have shown the workload yet.
 		if len(set.workloads) == 0 && !isSynced(last.GetWorkload().GetNamespace(), s.mayRunJobs(last)) {
 			continue
 		}
 		if s.awaitsUsageLocked(name) {
 			continue
 		}
-		if s.awaitsWatchesLocked(set) && !hasSignal[name] {
+		if s.awaitsWatchesLocked(set) && !hasSignal[name] { // A signal, such as an OOM kill, must not wait for a lagging watch.
 			continue
 		}
 		if isFinal := s.updateSetLocked(name); isFinal {
@@ -152,6 +161,8 @@ func (s *source) mayRunJobs(a *tidemarkv1.Allocation) bool {
 	case cronJobKind:
 		return true
 	default:
+		// This is a custom resource. Between two Jobs it would be stored as asleep (without replicas). If another source has stored it,
+		// nothing is certain.
 		return a.GetAsleep() || a.GetSource() != s.name
 	}
 }
@@ -163,7 +174,8 @@ func (s *source) awaitsReplacementLocked(ref kube.Ref, changed time.Time) bool {
 	return s.names[ref].isCustom && isRecent && s.cluster.workload(ref) == nil
 }
 
-// awaitsUsageLocked reports whether the first scrape may still help to choose a main container.
+// awaitsUsageLocked reports whether a new service set should wait for the first scrape of a kubelet. If a pod has several containers, their
+// usage helps to choose the main one. It waits only just after the source's start.
 func (s *source) awaitsUsageLocked(name string) bool {
 	set := s.sets[name]
 	if time.Since(s.started) > firstScrapeGrace || set.previous(name).GetWorkload() != nil {
@@ -182,7 +194,7 @@ func (s *source) awaitsUsageLocked(name string) bool {
 // naming says which service set a workload is in.
 type naming struct {
 	set      string
-	isCustom bool
+	isCustom bool // the workload is a custom resource
 }
 
 // nameLocked computes the service name of a workload, and moves the workload to the service set of that name. It removes the workload from
@@ -216,6 +228,7 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 	isFinal = true
 	set := s.sets[name]
 	var exists map[string]bool
+	// If several workloads have this name, one of them is chosen, and conflict describes the others.
 	w, conflict := kube.Resolve(slices.Collect(maps.Values(set.workloads)), set.previous(name))
 	if w != nil {
 		exists, isFinal = s.updateServicesLocked(name, w, conflict)
@@ -225,6 +238,7 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 	}
 	for service, known := range set.services {
 		if a := known.allocation; !exists[service] && kube.Exists(a) && s.owns(set, a) {
+			// An empty size tells the server that the service is deleted.
 			known.allocation = &tidemarkv1.Allocation{Service: service, Size: &tidemarkv1.Size{}, Workload: a.GetWorkload(), Source: s.name}
 			known.isReported = false
 			s.unsent[service] = known.allocation
@@ -237,10 +251,11 @@ func (s *source) updateSetLocked(name string) (isFinal bool) {
 }
 
 // updateServicesLocked computes the services of a workload, including those of its node pools, and returns their names. w comes without its
-// pods, which are added here. See updateSetLocked for isFinal.
+// pods, which are added here. isFinal is false if a new pod was left out or has yet to show its usage.
 func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict string) (exists map[string]bool, isFinal bool) {
 	set, placement := s.sets[name], s.cluster.placementOf(w)
 	set.split = set.nextSplit(name, w, placement, s.PoolLabel)
+	// These are the pods and the number of replicas by node pool. The key "" stands for the whole workload.
 	parts, replicas := s.cluster.partsOf(w.Ref, set.split), placement.Replicas(set.split, name, set.previous)
 	replicas[""], exists, isFinal = w.Replicas, map[string]bool{}, true
 	inPool := func(pool string) *kube.Workload {
@@ -254,12 +269,12 @@ func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict st
 	}
 	whole := inPool("")
 	for _, a := range whole.AllocationsByPool(name, set.previous, set.split, inPool) {
-		own := parts[poolOfService(a)]
+		poolPart := parts[poolOfService(a)]
 		a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
-		s.addFactsLocked(a, w.Ref, set, own.replicas)
+		s.addFactsLocked(a, w.Ref, set, poolPart.replicas)
 		exists[a.GetService()], isFinal = true, isFinal && !whole.AwaitsFirstUsage(a.GetLabels())
-		s.setAllocationLocked(set, a, w.Ref, own)
-		s.noteSettingLocked(set.services[a.GetService()], own.replicas)
+		s.setAllocationLocked(set, a, w.Ref, poolPart)
+		s.noteSettingLocked(set.services[a.GetService()], poolPart.replicas)
 	}
 	return exists, isFinal
 }
@@ -273,8 +288,8 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	if !s.names[w.Ref].isCustom {
 		return model.UsableLabels(w.Labels)
 	}
-	isSame := previous.GetWorkload() == nil || model.SameWorkload(previous.GetWorkload(), w.ToAPI(""))
-	keepsOwn := len(s.cluster.liveReplicas(w.Ref)) == 0
+	isSameWorkload := previous.GetWorkload() == nil || model.SameWorkload(previous.GetWorkload(), w.ToAPI(""))
+	keepsTidemarkLabels := len(s.cluster.liveReplicas(w.Ref)) == 0
 	if link := s.cluster.linkOfWorkload(w.Ref); link != nil && link.ref == w.Ref {
 		resource, state := s.resourceLocked(link)
 		if resource != nil {
@@ -283,14 +298,14 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 			maps.Copy(labels, kube.Labels(w.Kind, resource.metadata.labels))
 			return model.UsableLabels(labels)
 		}
-		keepsOwn = keepsOwn || state == behind
+		keepsTidemarkLabels = keepsTidemarkLabels || state == behind
 	}
-	if !isSame {
+	if !isSameWorkload {
 		return model.UsableLabels(w.Labels)
 	}
 	labels := map[string]string{}
 	for name, value := range previous.GetLabels() {
-		if (keepsOwn || !strings.HasPrefix(name, labelname.OwnPrefix)) && !labelname.IsDerived(name) {
+		if (keepsTidemarkLabels || !strings.HasPrefix(name, labelname.OwnPrefix)) && !labelname.IsDerived(name) {
 			labels[name] = value
 		}
 	}
@@ -298,7 +313,8 @@ func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation)
 	return model.UsableLabels(labels)
 }
 
-// addFactsLocked adds the labels about missing series, pinned cores and optional watches that apply to a service.
+// addFactsLocked adds the labels that the source derives for a service: which series of cAdvisor are missing, whether the container has
+// exclusive cores, what the watches of autoscalers and ConfigMaps show, and when a person last copied the pods' requests into the template.
 func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, set *serviceSet, replicas []*replica) {
 	container, previous := a.GetWorkload().GetContainer(), set.previous(a.GetService())
 	facts := measuredLabels(replicas, container, previous.GetLabels())
@@ -312,7 +328,8 @@ func (s *source) addFactsLocked(a *tidemarkv1.Allocation, ref kube.Ref, set *ser
 	}
 }
 
-// owns reports whether a service is known to be in this cluster. Others are not the source's to delete.
+// owns reports whether a service is known to be in this cluster: it belongs to a workload of the set, a source of this cluster has stored
+// it, or it has this cluster's name. The server also has the services of other clusters, which this source must not delete.
 func (s *source) owns(set *serviceSet, a *tidemarkv1.Allocation) bool {
 	for _, w := range set.workloads {
 		if model.SameWorkload(w.ToAPI(""), a.GetWorkload()) {
@@ -322,8 +339,8 @@ func (s *source) owns(set *serviceSet, a *tidemarkv1.Allocation) bool {
 	return model.HasPublicName(a.GetSource(), s.publicName) || s.ClusterName != "" && a.GetWorkload().GetCluster() == s.ClusterName
 }
 
-// serviceOfLocked returns the service of a container, or nil if it has none, or has lost its name to another workload. In a split
-// DaemonSet it is that of the pod's pool.
+// serviceOfLocked returns the service of a pod's container, which is given by its index. It returns nil if the container has none, or if
+// another workload has won the name. In a DaemonSet that is sized by node pool, it is the service of the pod's pool.
 func (s *source) serviceOfLocked(r *replica, container int) *service {
 	ref := s.cluster.workloadOfReplica(r)
 	if r.controller.Kind == jobKind && r.job == nil { // The watch of Jobs has not shown this one yet, and a kill does not wait for that.
@@ -334,7 +351,7 @@ func (s *source) serviceOfLocked(r *replica, container int) *service {
 		return nil
 	}
 	set := s.sets[name.set]
-	if r.job != nil && !set.workloads[ref].RunsJobs() {
+	if r.job != nil && !set.workloads[ref].RunsJobs() { // For example, the pod of a backup Job is no replica of its database.
 		return nil
 	}
 	pool := s.cluster.poolOf(r, set.split)

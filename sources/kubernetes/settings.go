@@ -15,7 +15,7 @@ import (
 
 // An engine is the program in a container, such as PostgreSQL or a JVM. Its setting is how much memory it is configured to use, such as
 // shared_buffers or -Xmx. The server needs the setting so that it recommends no less memory than that. This file chooses one setting for
-// each service, and sends it.
+// each service (one container of a workload, with all its replicas), and sends it.
 
 // noteSettingLocked queues the setting of a service's engine, if the server has to be told. Where the replicas differ, an unknown setting
 // wins, and otherwise the one that needs the most memory. Nothing is queued if there is no replica, or while the watch of a ConfigMap or
@@ -23,14 +23,16 @@ import (
 func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 	a := known.allocation
 	_, isSidecar := model.MainService(a.GetService(), a.GetWorkload())
-	claim := func(s recommender.Setting) int64 {
+	// rank orders the settings of the replicas. 0 bytes mean that a setting is unknown, unless it is fixed. FloorBytes is the setting plus
+	// the engine's overhead.
+	rank := func(s recommender.Setting) int64 {
 		if s.Bytes == 0 && s.Mode != recommender.SettingFixed {
 			return math.MaxInt64
 		}
 		return s.FloorBytes
 	}
 	var highest *model.Setting
-	var beside int64
+	var privateBytes int64
 	for _, r := range replicas {
 		i := r.indexOf(a.GetWorkload().GetContainer())
 		if i < 0 {
@@ -44,18 +46,18 @@ func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 		if spec == nil {
 			continue
 		}
-		if spec.IsShared() {
-			beside = max(beside, r.states[i].meter.last.private())
+		if spec.IsShared() { // The setting is for shared memory, so the container needs its private memory in addition.
+			privateBytes = max(privateBytes, r.states[i].meter.last.private())
 		}
 		setting := r.setting(i, spec)
-		if state == denied {
+		if state == denied { // The source may not read a place that could hold the setting.
 			setting = spec.Unknown(setting.LimitBytes)
 		}
 		// A sidecar whose setting exceeds its own limit probably just mounts the configuration files of the main container.
 		if isSidecar && spec.FromConfigMap && setting.Bytes > setting.LimitBytes {
 			setting = spec.Unknown(setting.LimitBytes)
 		}
-		if highest == nil || claim(setting) > claim(highest.Setting) {
+		if highest == nil || rank(setting) > rank(highest.Setting) {
 			highest = &model.Setting{Service: a.GetService(), Setting: setting}
 		}
 	}
@@ -66,7 +68,7 @@ func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 	if known.setting == nil {
 		known.setting = &model.Setting{}
 	}
-	highest.BesideBytes = beside
+	highest.BesideBytes = privateBytes
 	s.queueSettingLocked(known, *highest)
 }
 
@@ -85,7 +87,7 @@ func (s *source) notePrivateMemoryLocked(r *replica, container int, m *measureme
 
 // configured is the highest setting that ConfigMaps have given to one run of a container.
 type configured struct {
-	run     string
+	run     string // the container ID
 	setting recommender.Setting
 }
 
@@ -97,7 +99,9 @@ func (r *replica) setting(container int, spec *engines.Spec) recommender.Setting
 	limit := kube.WithoutNudges(state.resources.MemoryLimit)
 	setting, before := spec.Setting(limit), state.configured
 	switch {
-	case run.id == "":
+	case run.id == "": // The container is down, and will start with the present setting.
+	// A ConfigMap has configured this same run before. The higher value counts, unless the earlier one merely followed the memory limit, or
+	// the present one is unknown.
 	case before != nil && before.run == run.id:
 		if setting.Bytes > before.setting.Bytes {
 			before.setting = setting
@@ -105,7 +109,7 @@ func (r *replica) setting(container int, spec *engines.Spec) recommender.Setting
 			setting = before.setting
 			setting.LimitBytes = limit
 		}
-	case spec.Changed.After(run.started) && spec.Changed.After(r.created):
+	case spec.Changed.After(run.started) && spec.Changed.After(r.created): // The ConfigMap was changed after the start.
 		return spec.Unknown(limit)
 	case spec.FromConfigMap:
 		state.configured = &configured{run.id, setting}
@@ -113,6 +117,7 @@ func (r *replica) setting(container int, spec *engines.Spec) recommender.Setting
 	return setting
 }
 
+// queueSettingLocked records a service's setting, and queues it if it has changed or would soon expire on the server.
 func (s *source) queueSettingLocked(known *service, setting model.Setting) {
 	if known.setting.Update(setting, time.Now()) {
 		s.unsentSettings[setting.Service] = *known.setting
@@ -154,7 +159,7 @@ func (s *source) writeSettings(ctx context.Context, settings []model.Setting) er
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, sent := range settings {
-		if s.unsentSettings[sent.Service] == sent {
+		if s.unsentSettings[sent.Service] == sent { // A newer setting stays in the queue.
 			delete(s.unsentSettings, sent.Service)
 		}
 	}

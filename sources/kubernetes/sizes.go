@@ -16,22 +16,24 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file finds the size of each service, the time at which it changed, and its origin. The origin tells the server who chose the size: a
-// person (OWNER), nobody, because new pods fell back to an unchanged template (TEMPLATE), or the agent or somebody unknown (UNSPECIFIED).
+// This file finds the size of each service (one container of a workload, with all its replicas), the time at which the size changed, and
+// its origin. The origin tells the server who chose the size: a person (OWNER), nobody, because new pods fell back to an unchanged template
+// (TEMPLATE), or the agent or somebody unknown (UNSPECIFIED). An Allocation is the report of a service to the server.
 //
-// The agent often leaves the template alone. It writes the size for new pods into an annotation of the workload, which is called its note.
+// The agent is the part of Tidemark that resizes pods. It often leaves the pod template alone, and writes the size for new pods into an
+// annotation of the workload, which is called its note. Nudges are a few pages that it adds to memory to make the kubelet repeat a resize.
 // A service is asleep while it has no replicas but still exists.
 
 // agentGrace is how long the agent has to resize a new pod before its size is reported.
 const agentGrace = time.Minute
 
-// withPodsLocked returns a workload with its pods, or with those in one node pool. containsAll is false if a new pod was left out because the
+// withPodsLocked returns a workload with its pods, or with those in one node pool. hasAll is false if a new pod was left out because the
 // agent is about to resize it.
 //
 // Without any pod, the workload gets a made-up one. While a pod is only being replaced, that has the sizes that were last reported. Before
 // the first pod and while the workload is asleep, it has the sizes that the next pod will get.
-func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ *kube.Workload, hasAll bool) {
-	top, replicas := own.top, own.replicas
+func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, poolPart *part) (_ *kube.Workload, hasAll bool) {
+	top, replicas := poolPart.top, poolPart.replicas
 	for _, r := range replicas {
 		w.Killed, w.Shortages = append(w.Killed, r.killedContainers()...), append(w.Shortages, r.shortages()...)
 		if p := r.toPod(); !top.awaitsAgent(p) {
@@ -44,6 +46,8 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ 
 				}
 			}
 			for i := range p.Containers {
+				// The engine is the program in the container, such as a JVM. That its memory setting is the default is certain only while
+				// the watches of its ConfigMaps are up to date.
 				if spec := s.engineLocked(r, i); spec != nil {
 					_, state := s.engineSourceLocked(r, i)
 					p.Containers[i].Engine, p.Containers[i].SettingIsDefault = spec.Name(), spec.IsDefault() && state == current
@@ -56,7 +60,7 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ 
 	if len(w.Pods) > 0 {
 		return &w, hasAll
 	}
-	known := set.servicesOf(&w, own.pool)
+	known := set.servicesOf(&w, poolPart.pool)
 	var containers []kube.Container
 	if top != nil && (w.Replicas == 0 || len(known) == 0) {
 		for _, c := range top.template {
@@ -64,7 +68,8 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, own *part) (_ 
 			containers = append(containers, c)
 			delete(known, c.Name)
 		}
-		// Injected containers stay, but not those that have left the template.
+		// The remaining services are not in the template. A container that a webhook injects never was, and stays. A container with a
+		// recorded template has been removed from it, and goes.
 		maps.DeleteFunc(known, func(_ string, s *service) bool { return s.template != kube.Resources{} })
 	}
 	for _, name := range slices.Sorted(maps.Keys(known)) {
@@ -89,10 +94,11 @@ func (r *replica) markRestarts(p kube.Pod) {
 func (set *serviceSet) servicesOf(w *kube.Workload, pool string) map[string]*service {
 	services := map[string]*service{}
 	for _, known := range set.services {
-		has := known.allocation.GetWorkload()
-		isSame := has.GetUid() == w.UID || has.GetUid() == "" && has.GetContainer() != "" && model.SameWorkload(has, w.ToAPI(""))
+		stored := known.allocation.GetWorkload()
+		lacksUID := stored.GetUid() == "" && stored.GetContainer() != ""
+		isSame := stored.GetUid() == w.UID || (lacksUID && model.SameWorkload(stored, w.ToAPI("")))
 		if isSame && kube.Exists(known.allocation) && poolOfService(known.allocation) == pool {
-			services[has.GetContainer()] = known
+			services[stored.GetContainer()] = known
 		}
 	}
 	return services
@@ -144,7 +150,7 @@ func amountsOf(all kube.Resources, r size.Resource) kube.Resources {
 	return withAmounts(kube.Resources{}, r, all)
 }
 
-// withAmounts returns resources in which the request and the limit of one are taken from others.
+// withAmounts returns all, with the request and the limit of the resource r replaced by those in from.
 func withAmounts(all kube.Resources, r size.Resource, from kube.Resources) kube.Resources {
 	if r == size.CPU {
 		all.CPURequest, all.CPULimit = from.CPURequest, from.CPULimit
@@ -156,14 +162,16 @@ func withAmounts(all kube.Resources, r size.Resource, from kube.Resources) kube.
 
 // setAllocationLocked records a service's allocation, and queues it if it has changed. Only the queued copy has the origin of the change.
 // If the recorded one had it too, each periodic repeat would look like another change by a person.
-func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, ref kube.Ref, own *part) {
+func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, ref kube.Ref, poolPart *part) {
 	known := set.services[a.GetService()]
 	if known == nil {
 		known = &service{}
 		set.services[a.GetService()] = known
 	}
-	top, replicas := own.top, own.replicas
+	top, replicas := poolPart.top, poolPart.replicas
 	if !known.isReported || !proto.Equal(known.allocation, a) {
+		// If an earlier report is still queued, this one replaces it. It inherits the origin and the time, unless the size has changed
+		// again.
 		report, waiting := proto.CloneOf(a), s.unsent[a.GetService()]
 		report.Origin, report.ChangeTime = waiting.GetOrigin(), waiting.GetChangeTime()
 		if known.allocation != nil && !kube.ResourcesOfService(a).Matches(known.allocation) {
@@ -176,9 +184,10 @@ func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, 
 		}
 		s.unsent[a.GetService()] = report
 		if known.isReported || !kube.ResourcesOfService(a).Matches(known.allocation) || !proto.Equal(known.allocation.GetSize(), a.GetSize()) {
-			known.changed = time.Now() // not for repeating what the server had
+			known.changed = time.Now() // The first report after a start is no change if it only repeats what the server had.
 		}
 	}
+	// Remember the template while the pods have its amounts or the note's. If the template differs later, somebody has edited it.
 	for _, r := range containerResources {
 		if template, isFollowed := top.templateOf(a, r); isFollowed || top.hasNoted(a, r) || !known.isReported {
 			known.template = withAmounts(known.template, r, template)
@@ -207,9 +216,13 @@ func (known *service) changeTime(replicas []*replica) *timestamppb.Timestamp {
 	}
 }
 
-// originOfSize tells who gave a service its new size.
+// originOfSize tells who gave a service its new size. If a pod was resized in place to that size, the field manager of the resize decides,
+// and the agent wins over others. A resize that only ended a startup boost (extra CPU for the start) does not count. Otherwise the size
+// came with new pods, and CPU and memory are each compared with the template.
 func (c *controller) originOfSize(known *service, a *tidemarkv1.Allocation, replicas []*replica) tidemarkv1.SizeOrigin {
-	hasSize := func(has kube.Container) bool { return has.Name == a.GetWorkload().GetContainer() && has.Matches(a) }
+	hasSize := func(candidate kube.Container) bool {
+		return candidate.Name == a.GetWorkload().GetContainer() && candidate.Matches(a)
+	}
 	resizer := ""
 	for _, r := range replicas {
 		if resizer != kube.AgentFieldManager && r.resizer != "" && !r.onlyBoosted && slices.ContainsFunc(r.toPod().Containers, hasSize) {
@@ -223,13 +236,13 @@ func (c *controller) originOfSize(known *service, a *tidemarkv1.Allocation, repl
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 	}
 	cpu, memory := c.originOf(known, a, size.CPU), c.originOf(known, a, size.Memory)
-	keeps := func(r size.Resource) bool {
+	isUnchanged := func(r size.Resource) bool {
 		return amountsOf(kube.ResourcesOfService(a), r) == amountsOf(kube.ResourcesOfService(known.allocation), r)
 	}
 	switch {
-	case keeps(size.Memory):
+	case isUnchanged(size.Memory):
 		return cpu
-	case keeps(size.CPU), cpu == memory, memory == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:
+	case isUnchanged(size.CPU), cpu == memory, memory == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER:
 		return memory
 	default:
 		// Both resources have changed, for different reasons, but a size has only one origin. With the origin of the CPU, a person would
@@ -243,13 +256,13 @@ func (c *controller) originOfSize(known *service, a *tidemarkv1.Allocation, repl
 func (c *controller) originOf(known *service, a *tidemarkv1.Allocation, r size.Resource) tidemarkv1.SizeOrigin {
 	template, isFollowed := c.templateOf(a, r)
 	switch {
-	case !isFollowed, a.GetAsleep() && c.hasNoted(a, r):
+	case !isFollowed, a.GetAsleep() && c.hasNoted(a, r): // The amounts are not from the template.
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
-	case template != amountsOf(known.template, r) && c.templateByAgent:
+	case template != amountsOf(known.template, r) && c.templateByAgent: // The agent has edited the template.
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
-	case template != amountsOf(known.template, r):
+	case template != amountsOf(known.template, r): // Somebody else has edited it.
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
-	case c.hasNoted(a, r): // The agent has chosen what the template has too, or what it leaves out.
+	case c.hasNoted(a, r): // The note has these amounts too, so the agent may have chosen them.
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_UNSPECIFIED
 	default:
 		return tidemarkv1.SizeOrigin_SIZE_ORIGIN_TEMPLATE
@@ -275,7 +288,7 @@ func (c *controller) templateOf(a *tidemarkv1.Allocation, r size.Resource) (temp
 	return template, ok && follows(kube.ResourcesOfService(a), template)
 }
 
-// hasNoted reports whether the agent has given a service its amounts of a resource.
+// hasNoted reports whether a service's request and limit of a resource are those in the agent's note.
 func (c *controller) hasNoted(a *tidemarkv1.Allocation, r size.Resource) bool {
 	declared, ok := c.declared(a.GetWorkload().GetContainer())
 	if !ok {
@@ -287,7 +300,7 @@ func (c *controller) hasNoted(a *tidemarkv1.Allocation, r size.Resource) bool {
 }
 
 // follows reports whether a container has the resources of a template. A LimitRange may fill in what that leaves out.
-func follows(has, template kube.Resources) bool { return has == filled(template, has) }
+func follows(actual, template kube.Resources) bool { return actual == filled(template, actual) }
 
 // filled returns a template's resources, with defaults for what it leaves out.
 func filled(template, defaults kube.Resources) kube.Resources {

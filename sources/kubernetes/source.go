@@ -30,16 +30,18 @@ import (
 
 // Config says what a source reads and where it writes. Cluster, Server and Logger are required.
 type Config struct {
-	Cluster       *rest.Config
-	ClusterName   string
-	Namespaces    []string // default: all
-	ServiceName   string   // a template; default: {{.Namespace}}/{{.Name}}
+	Cluster     *rest.Config
+	ClusterName string
+	Namespaces  []string // default: all
+	ServiceName string   // a Go template that names each workload for Tidemark; default: {{.Namespace}}/{{.Name}}
+
+	// An engine is the program in a container, such as PostgreSQL or a JVM. Its setting is the memory that it is configured to use.
 	EngineFiles   []string // descriptions of engines beside the built-in ones; see docs/reference/formats.md
-	OperatorFiles []string // the same for operators, whose custom resources may have the settings of teams
+	OperatorFiles []string // the same for operators, whose custom resources may have annotations for Tidemark
 
 	ScrapeInterval      time.Duration            // default: 15 seconds
 	SkipConfigMaps      bool                     // settings of engines are not read from ConfigMaps
-	SkipUsage           bool                     // another source writes usage; kubelets are still read for signals
+	SkipUsage           bool                     // another source writes usage; kubelets are still read for shortages
 	KubeletAddressTypes []corev1.NodeAddressType // by preference; default: InternalIP, ExternalIP, Hostname
 	KubeletCAFile       string                   // default: the CA of the API server
 	KubeletInsecureTLS  bool
@@ -49,12 +51,13 @@ type Config struct {
 	PoolLabel string // the label of nodes that names their pool; default: that of Karpenter, EKS, GKE or AKS
 
 	Server  tidemarkv1.IngestServiceClient
-	Monitor *monitor.Monitor // see Identity
+	Monitor *monitor.Monitor // shows the source's status and metrics; create it with the result of Identity
 	Logger  *slog.Logger
 }
 
-// Identity returns the source's names and kind, for monitor.For. The names have a fingerprint of the cluster's CA, because the
-// address of the API server is the same inside most clusters.
+// Identity returns the source's names and kind, for monitor.For. The names have a fingerprint of the cluster's CA, because the address of
+// the API server is the same inside most clusters. PublicName is the same for all sources of a cluster. Name also lists the watched
+// namespaces, or has a fingerprint of a long list.
 func (c *Config) Identity() (*tidemarkv1.Component, error) {
 	const longestList = 100
 	cluster := rest.CopyConfig(c.Cluster)
@@ -85,6 +88,8 @@ func (c *Config) scopes() []string {
 
 // source is a running source. Informers and scrapes change its state, and loops send that to the server. Signals about CPU, other signals
 // (events such as OOM kills), sizes and usage each have their own loop, so that an OOM kill never waits for bulk data.
+//
+// A service is what Tidemark sizes: one container of a workload, with all its replicas. A service set holds the services of one workload.
 type source struct {
 	Config
 
@@ -96,23 +101,23 @@ type source struct {
 	operators    []*operatorWatch
 	started      time.Time
 	metrics      metrics
-	signaled     chan struct{}
-	scrapeWanted chan struct{}
+	signaled     chan struct{} // wakes the loop that sends signals
+	scrapeWanted chan struct{} // wakes the loop that scrapes kubelets
 
 	configMapReader *configMapReader
 	api             *clientset.Clientset
 
-	mu             sync.Mutex             // guards everything below, and is never held during a call
-	informers      map[string][]*informer // by scope
-	cluster        *cluster
-	needs          *replicaNeeds          // nil until the PodDisruptionBudgets have been listed
-	sets           map[string]*serviceSet // by the name of the main service
-	names          map[kube.Ref]naming
-	stale          map[string]bool // service sets to compute again
-	daemonSets     map[string]bool // the service sets that belong to DaemonSets
-	unsent         map[string]*tidemarkv1.Allocation
-	unsentSettings map[string]model.Setting // by service
-	repeated       time.Time                // when all sizes were last queued
+	mu             sync.Mutex                        // guards everything below, and is never held during a network call
+	informers      map[string][]*informer            // by namespace, or under "" for all namespaces
+	cluster        *cluster                          // the objects of all informers
+	needs          *replicaNeeds                     // the fewest replicas that budgets and zones allow; nil until budgets are listed
+	sets           map[string]*serviceSet            // by the name of the main service
+	names          map[kube.Ref]naming               // the service set of each workload
+	stale          map[string]bool                   // service sets to compute again
+	daemonSets     map[string]bool                   // the service sets that belong to DaemonSets
+	unsent         map[string]*tidemarkv1.Allocation // the queue of sizes, by service
+	unsentSettings map[string]model.Setting          // by service
+	repeated       time.Time                         // when all sizes were last queued
 	signals        []*signal
 	cpuSignals     []sample
 	usage          []sample
@@ -210,7 +215,7 @@ func newMetrics(m *monitor.Monitor) metrics {
 	factory := m.Metrics()
 	samples := factory.NewCounterVec(
 		prometheus.CounterOpts{Name: prefix + "samples_total", Help: "Samples that the server has received."}, []string{"metric"})
-	samples.WithLabelValues(model.MetricMemoryKill) // or increase() would miss the first kill
+	samples.WithLabelValues(model.MetricMemoryKill) // Export a 0 from the start, or PromQL's increase() would miss the first OOM kill.
 	return metrics{
 		pods:            factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "pods", Help: "Pods that belong to a workload."}),
 		failingKubelets: factory.NewGauge(prometheus.GaugeOpts{Name: prefix + "failing_kubelets", Help: "Kubelets that cannot be scraped."}),

@@ -9,8 +9,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/watch"
 )
 
-// A team can configure Tidemark with annotations on its workloads, its namespaces and its custom resources. This file adds the settings
-// from the last two to a workload. Their watches are optional (see optional.go), so the settings may be unknown for a while.
+// A team can configure Tidemark with annotations on its workloads, its namespaces and the custom resources of its operators. This file adds
+// the settings from the last two to a workload. The source goes on working while the watches of those objects lag (behind) or are forbidden
+// (denied), so the settings may be unknown. They can be relied on only while their watch is current.
 
 const namespacesResource = "namespaces"
 
@@ -20,7 +21,8 @@ type namespace struct {
 	team kube.TeamSettings
 }
 
-// newNamespaceInformer watches the Namespaces of a scope. It asks for a single one by name, so that RBAC can restrict it to that.
+// newNamespaceInformer watches one Namespace, or all of them if scope is "". It asks for a single one by name, so that RBAC can restrict
+// the source to that name.
 func (s *source) newNamespaceInformer(client rest.Interface, scope string) *informer {
 	selector := ""
 	if scope != corev1.NamespaceAll {
@@ -32,7 +34,7 @@ func (s *source) newNamespaceInformer(client rest.Interface, scope string) *info
 	return i
 }
 
-// markChangedNamespacesLocked marks the services in the namespaces that have changed, so that they are computed again.
+// markChangedNamespacesLocked has the workloads of each changed namespace reported again, by marking their services as stale.
 func (s *source) markChangedNamespacesLocked() {
 	if len(s.cluster.changedNamespaces) == 0 {
 		return
@@ -46,7 +48,7 @@ func (s *source) markChangedNamespacesLocked() {
 }
 
 // addTeamSettingsLocked gives a workload the settings of its namespace and its custom resource. If one of those cannot be read, it names
-// that Kubernetes resource in w.AnnotationsMissing.
+// that Kubernetes resource in w.AnnotationsMissing. In a.Or(b), the settings of a win, and b fills the gaps.
 func (s *source) addTeamSettingsLocked(w *kube.Workload) {
 	if s.stateLocked(w.Namespace, namespacesResource) == current {
 		w.NamespaceTeam = s.cluster.namespaces[w.Namespace]
@@ -54,20 +56,24 @@ func (s *source) addTeamSettingsLocked(w *kube.Workload) {
 	if !w.NamespaceTeam.IsKnown {
 		w.AnnotationsMissing = namespacesResource
 	}
-	link := s.cluster.linkOfWorkload(w.Ref)
+	link := s.cluster.linkOfWorkload(w.Ref) // the custom resource that the workload is, or belongs to
 	if link == nil {
 		return
 	}
 	resource, state := s.resourceLocked(link)
 	switch {
-	case resource != nil && link.ref == w.Ref: // The resource is the workload, so its labels reach the services anyway.
+	// The resource is the workload. Its labels are reported as the workload's labels anyway, so only its annotations are added.
+	case resource != nil && link.ref == w.Ref:
 		w.Team = s.cluster.withTemplateSettings(resource.metadata.team, resource)
-	case resource != nil:
-		own := resource.metadata.team.Or(kube.TeamSettingsOf(nil, resource.metadata.labels))
-		w.Team = w.Team.Or(s.cluster.withTemplateSettings(own, resource))
-	case state == behind, link.ref == w.Ref: // The previous settings stay.
+	case resource != nil: // The resource owns the workload, such as a StatefulSet. The workload's own settings win.
+		ofResource := resource.metadata.team.Or(kube.TeamSettingsOf(nil, resource.metadata.labels))
+		w.Team = w.Team.Or(s.cluster.withTemplateSettings(ofResource, resource))
+	// The resource cannot be read for now, or is the only place for settings. Marking them as unknown keeps the previous ones in force.
+	case state == behind, link.ref == w.Ref:
 		w.AnnotationsMissing, w.Team.IsKnown = link.watch.resource, false
-	case state == denied: // That may be for good, so the workload's own settings stay known, and removing one takes effect.
+	// The permission may never be granted. So the workload's own settings count as known, or else removing one of them would never take
+	// effect.
+	case state == denied:
 		w.AnnotationsMissing = link.watch.resource
 	}
 }

@@ -29,10 +29,11 @@ import (
 
 // This file has the client of Prometheus, the functions through which all queries go, and the parts that many queries share.
 
-// NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. The file says how to log in and whom to trust,
-// as for promtool --http.config.file; it may be left out. Redirects to other servers are followed without the login. An answer may
-// take two minutes. All that are read at one time may take 1 GiB of memory, or Go's memory limit if that is higher, and each may have an
-// eighth of that in bytes.
+// NewAPI returns a client of a Prometheus, a Thanos or a VictoriaMetrics. configFile says how to log in and whom to trust, as for promtool
+// --http.config.file, and may be "". Redirects to other servers are followed without the login.
+//
+// An answer may take two minutes. All answers that are being read at one time may together take 1 GiB of memory, or Go's memory limit if
+// that is higher. The body of a single answer may be an eighth of that.
 func NewAPI(address *url.URL, configFile string) (promapi.API, error) {
 	web, err := httpconfig.NewClient(configFile, config.WithKeepAlivesDisabled())
 	if err != nil {
@@ -58,7 +59,7 @@ func NewAPIWithTransport(address *url.URL, transport http.RoundTripper) (promapi
 // memoryForAnswers returns how much memory all answers may take at one time. No fixed amount both protects a small process and holds
 // the largest fleets, so it grows with the memory that the process was given, by GOMEMLIMIT or by the limit of its container.
 func memoryForAnswers() int64 {
-	given := debug.SetMemoryLimit(-1)
+	given := debug.SetMemoryLimit(-1) // A negative value only reads the limit.
 	if given == math.MaxInt64 {
 		return minMemoryForAnswers
 	}
@@ -75,7 +76,7 @@ type apiClient struct {
 func (c apiClient) Do(ctx context.Context, request *http.Request) (*http.Response, []byte, error) {
 	response, err := c.web.Do(request.WithContext(ctx))
 	if failure, ok := errors.AsType[*url.Error](err); ok {
-		// The user or the query may be a key, and every viewer can read the status.
+		// The URL's user name or query may hold an API key, and this error is shown to everybody who views the status.
 		failure.URL = request.URL.Scheme + "://" + request.URL.Host + request.URL.Path
 	}
 	if err != nil {
@@ -95,7 +96,7 @@ func (c apiClient) Do(ctx context.Context, request *http.Request) (*http.Respons
 // answers 400, the request is repeated without them. If that succeeds, later requests leave them out too.
 type completeAnswers struct {
 	http.RoundTripper
-	isTaken, isRejected atomic.Bool
+	isTaken, isRejected atomic.Bool // the server has answered 200 with the parameters; it has done so only without them
 }
 
 func (c *completeAnswers) RoundTrip(request *http.Request) (*http.Response, error) {
@@ -129,19 +130,19 @@ func (c *completeAnswers) RoundTrip(request *http.Request) (*http.Response, erro
 func withExtensions(request *http.Request) *http.Request {
 	request = request.Clone(request.Context())
 	query := request.URL.Query()
-	query.Set("partial_response", "false") // Thanos
-	query.Set("dedup", "true")
+	query.Set("partial_response", "false")  // Thanos
+	query.Set("dedup", "true")              // Thanos: merge the series of replicated Prometheus servers.
 	query.Set("deny_partial_response", "1") // VictoriaMetrics
-	query.Set("latency_offset", "1ms")      // it hides the newest 30 seconds otherwise
+	query.Set("latency_offset", "1ms")      // VictoriaMetrics hides the newest 30 seconds otherwise.
 	query.Set("nocache", "1")
 	request.URL.RawQuery = query.Encode()
 	return request
 }
 
 const (
-	// minLookback holds a few scrapes, also if there is one a minute.
+	// minLookback is the shortest window in which queries look for a series. It holds a few scrapes, even at one scrape a minute.
 	minLookback  = 5 * time.Minute
-	queryTimeout = 2 * time.Minute // that of Prometheus
+	queryTimeout = 2 * time.Minute // the same as Prometheus' default
 
 	// minMemoryForAnswers holds about 700,000 series.
 	minMemoryForAnswers = 1 << 30
@@ -171,7 +172,7 @@ func (p *Prometheus) askAllNamespaces(
 ) (map[string]model.Matrix, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	ctx, release := httpguard.Keep(ctx)
+	ctx, release := httpguard.Keep(ctx) // The answers count against the memory limit until this function returns.
 	defer release()
 	values := strings.NewReplacer(
 		"$container", "cluster, namespace, pod, container", "$real", `pod!="", container!="", container!="POD"`+p.namespaceMatcher(),
@@ -200,7 +201,7 @@ func (p *Prometheus) askAllNamespaces(
 			if err != nil {
 				return fmt.Errorf("query Prometheus for %s: %w", name, err)
 			}
-			if len(warnings) > 0 { // a part that is missing would look like low usage
+			if len(warnings) > 0 { // A warning may mean missing data, which would look like low usage.
 				return fmt.Errorf("the answer of Prometheus for %s may be incomplete: %s", name, phrase.Shorten(strings.Join(warnings, "; "), maxMessageLength))
 			}
 			p.renameClusterLabel(answer)
@@ -254,21 +255,22 @@ func quoteBody(body string) string {
 	return fmt.Sprintf(", with the answer %.300q", body)
 }
 
-// askOne runs one query for one moment. Errors call it by its name.
+// askOne runs one query for one moment. name identifies the query in errors.
 func (p *Prometheus) askOne(ctx context.Context, name, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
 	answers, err := p.ask(ctx, map[string]string{name: query}, at(moment), window)
 	return answers[name], err
 }
 
-// askCadvisor is like askOne, with the timeout of cadvisorTimeout. It is for queries without which sizes and OOM kills can still be stored.
+// askCadvisor is like askOne, but may time out sooner. It is for queries, mostly of cAdvisor's series, that only add detail: the sizes of
+// containers and their OOM kills can be stored without the answer.
 func (p *Prometheus) askCadvisor(ctx context.Context, name, query string, moment time.Time, window time.Duration) (model.Matrix, error) {
 	ctx, cancel := context.WithTimeout(ctx, cadvisorTimeout(moment))
 	defer cancel()
 	return p.askOne(ctx, name, query, moment, window)
 }
 
-// cadvisorTimeout returns how long sizes and OOM kills wait for a query that they do not depend on, given the time that is being read. Near
-// the present the timeout is short, so that a new kill is not delayed.
+// cadvisorTimeout returns the timeout of a query that only adds detail, given the time that is being read. Near the present, it is only the
+// interval at which OOM kills are polled, so that a slow query does not delay the report of a new kill.
 func cadvisorTimeout(moment time.Time) time.Duration {
 	if time.Since(moment) < time.Minute {
 		return killInterval
@@ -301,7 +303,7 @@ func restartsWithin(window string) string {
 func isOwnError(err *promapi.Error) bool {
 	switch err.Type {
 	case promapi.ErrClient, promapi.ErrServer, promapi.ErrBadResponse:
-		return strings.Contains(err.Detail, `"errorType"`) // it names one
+		return strings.Contains(err.Detail, `"errorType"`) // Only the errors of Prometheus' API have this field in their body.
 	}
 	return true
 }
@@ -315,6 +317,7 @@ func (p *Prometheus) query(ctx context.Context, query string, span promapi.Range
 		return slices.DeleteFunc(matrix, hasNoValues), warnings, err
 	}
 	answer, warnings, _, err := p.API.Query(ctx, query, span.End)
+	// An instant query returns a matrix if it ends in a range selector, such as [5m].
 	if raw, ok := answer.(model.Matrix); ok {
 		return slices.DeleteFunc(raw, hasNoValues), warnings, err
 	}
@@ -327,7 +330,8 @@ func (p *Prometheus) query(ctx context.Context, query string, span promapi.Range
 	return matrix, warnings, err
 }
 
-// hasNoValues reports whether a series is null or empty. Prometheus sends no such series, and its readers expect none.
+// hasNoValues reports whether a series is null or empty. A real Prometheus sends no such series, but another server might, and the code
+// that reads the answers expects at least one value.
 func hasNoValues(series *model.SampleStream) bool { return series == nil || len(series.Values) == 0 }
 
 // at is a span of one moment.

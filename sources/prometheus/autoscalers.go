@@ -21,13 +21,16 @@ import (
 
 // This file reads HorizontalPodAutoscalers from the series of kube-state-metrics, and describes them to the server in labels of the
 // services that they scale. The labels also say how few replicas a workload could have, given its PodDisruptionBudgets and the zones.
+//
+// A service is one container of a workload, with all its replicas. A fleet is the workloads, pods and services that were read from
+// Prometheus.
 
 // autoscaler is a HorizontalPodAutoscaler.
 type autoscaler struct {
 	kube.Autoscaler
 
-	target     kube.Ref // without a name if its series is missing
-	hasMetrics bool
+	target     kube.Ref // the workload that it scales; without a name if the series that says so is missing
+	hasMetrics bool     // Prometheus shows by which metrics it scales
 }
 
 // autoscalersQuery returns one query for all series about autoscalers, and about the replicas that a workload needs. Some of those series
@@ -54,8 +57,8 @@ func autoscalersQuery(scrape scrapeInterval) string {
 	}, " or ")
 }
 
-// askForAutoscalers starts the query for autoscalers. A kill must not depend on it, so the function that returns the answer waits only
-// briefly.
+// askForAutoscalers starts the query for autoscalers, and returns a function that waits for the answer. That function waits only briefly,
+// because the report of an OOM kill must not be delayed by this query.
 func (p *Prometheus) askForAutoscalers(ctx context.Context, f *fleet) (await func() (model.Matrix, error)) {
 	var (
 		matrix model.Matrix
@@ -90,6 +93,7 @@ func (p *Prometheus) labelAutoscalers(f *fleet) {
 		if f.autoscalersErr != nil {
 			facts = map[string]string{}
 			maps.Copy(facts, kube.PreviousAutoscalerLabels(stored))
+			// These labels stop scale-downs. Their value names the missing data, and a cause that is there already stays.
 			for _, label := range []string{labelname.CPUDataMissing, labelname.MemoryDataMissing} {
 				facts[label] = cmp.Or(s.Labels[label], "horizontalpodautoscalers")
 			}
@@ -108,17 +112,17 @@ func (p *Prometheus) labelAutoscalers(f *fleet) {
 func (w *workload) checkTargetContainers() {
 	for _, a := range w.autoscalers {
 		for i, target := range a.Targets {
-			hasIt := func(p kube.Pod) bool {
+			hasContainer := func(p kube.Pod) bool {
 				return slices.ContainsFunc(p.Containers, func(c kube.Container) bool { return c.Name == target.Container })
 			}
-			if !slices.ContainsFunc(w.Pods, hasIt) {
+			if !slices.ContainsFunc(w.Pods, hasContainer) {
 				a.Targets[i].Container = ""
 			}
 		}
 	}
 }
 
-// addAutoscalers gives the workloads their autoscalers.
+// addAutoscalers gives the workloads their autoscalers, from the answer to autoscalersQuery.
 func (f *fleet) addAutoscalers(matrix model.Matrix) {
 	autoscalers, needs := map[kube.Ref]*autoscaler{}, replicaNeeds{zones: map[string]int32{}, budgets: map[kube.Ref]int32{}}
 	for _, series := range matrix {
@@ -138,7 +142,7 @@ func (f *fleet) addAutoscalers(matrix model.Matrix) {
 	for _, ref := range slices.SortedFunc(maps.Keys(autoscalers), func(a, b kube.Ref) int { return strings.Compare(a.Name, b.Name) }) {
 		a := autoscalers[ref]
 		a.NeededReplicas = needs.of(a.target)
-		if name, ok := strings.CutPrefix(a.Name, kube.KEDAPrefix); ok {
+		if name, ok := strings.CutPrefix(a.Name, kube.KEDAPrefix); ok { // KEDA names an autoscaler after its ScaledObject.
 			a.ScaledObject = name
 		}
 		f.addAutoscaler(ref, a)
@@ -164,6 +168,7 @@ func (a *autoscaler) add(f *fleet, series *model.SampleStream) {
 func (a *autoscaler) addMetric(m model.Metric, value float64) {
 	name := string(m["metric_name"])
 	a.hasMetrics = true
+	// If the scrape adds a label container of its own, Prometheus renames the series' label to exported_container.
 	target := kube.Target{
 		Resource: corev1.ResourceName(name), Container: string(cmp.Or(m["exported_container"], m["container"])),
 		IsPercent: strings.EqualFold(string(m["metric_target_type"]), "utilization"), Amount: int64(value),
@@ -173,7 +178,7 @@ func (a *autoscaler) addMetric(m model.Metric, value float64) {
 		return
 	}
 	if target.Resource == corev1.ResourceCPU && !target.IsPercent {
-		target.Amount = int64(math.Round(1000 * value))
+		target.Amount = int64(math.Round(1000 * value)) // from cores to millicores
 	}
 	a.Targets = append(a.Targets, target)
 	slices.SortStableFunc(a.Targets, func(a, b kube.Target) int { return cmp.Compare(a.Resource, b.Resource) }) // CPU is usually first.
@@ -200,7 +205,7 @@ func (n *replicaNeeds) addBudget(f *fleet, budget kube.Ref, healthy int32) {
 			break
 		}
 	}
-	n.budgets[covered] = max(n.budgets[covered], healthy+1)
+	n.budgets[covered] = max(n.budgets[covered], healthy+1) // One more than the healthy pods allows an eviction.
 }
 
 // of returns the fewest replicas for a workload, or 0 if the reference is empty.
@@ -214,10 +219,12 @@ func (n *replicaNeeds) of(workload kube.Ref) int32 {
 }
 
 // addAutoscaler gives an autoscaler to the workload that it scales. If the series that names that workload is missing, the workload is
-// guessed from the autoscaler's name. If that fails too, no workload of the namespace that it could scale is scaled down in the resources
-// that the autoscaler goes by.
+// guessed from the autoscaler's name.
+//
+// If that fails too, any workload in the namespace might be the target. All of them are then marked as lacking a series, which stops their
+// scale-downs of the resources that the autoscaler goes by: a lower request would raise the utilization, and so add replicas.
 func (f *fleet) addAutoscaler(ref kube.Ref, a *autoscaler) {
-	if !a.hasMetrics {
+	if !a.hasMetrics { // Assume the worst, which is that it scales by the utilization of both resources.
 		a.Targets = []kube.Target{{Resource: corev1.ResourceCPU, IsPercent: true}, {Resource: corev1.ResourceMemory, IsPercent: true}}
 	}
 	if a.target.Name != "" {
@@ -239,7 +246,7 @@ func (f *fleet) addAutoscaler(ref kube.Ref, a *autoscaler) {
 		w.lacks(missingAutoscalerInfo)
 	}
 	missing := missingAutoscalerTarget(a)
-	if len(named) == 0 && (missing.holdsCPU || missing.holdsMemory) {
+	if len(named) == 0 && (missing.holdsCPU || missing.holdsMemory) { // "holds" means that scale-downs are stopped.
 		for _, w := range candidates {
 			w.lacks(missing)
 		}

@@ -16,6 +16,9 @@ import (
 
 // This file completes the answers about memory before they are stored as usage: it derives the page cache, adds swapped memory, and reports
 // what could not be measured. The parameter use holds the answers of the usage queries by name, and is changed in place.
+//
+// A service is one container of a workload, with all its replicas. A fleet is the workloads, pods and services that were read from
+// Prometheus.
 
 // moment is a container at one step of a query.
 type moment struct {
@@ -33,14 +36,17 @@ func valuesOf(matrix prommodel.Matrix) map[moment]float64 {
 	return values
 }
 
-// addPageCache replaces the answers totalMemory and activeMemory by the page cache, which is what is in use besides resident memory.
+// addPageCache computes the page cache, which is the memory in use besides resident memory. It removes two answers that serve only for
+// that: totalMemory, which includes all of the cache, and activeMemory, which has the working sets of the containers that lack cAdvisor's
+// series of active files.
 //
-// For a pod without persistent data, only the active part of the cache counts in two cases. The first is that the series of active files is
-// missing: the amount then includes shared memory, so the recommender leaves room for it in every service. The second is that an autoscaler
-// scales by memory, since that reads the working set, which has only the active part. This function asks for the working sets of those
-// autoscaled pods.
+// For a pod without persistent data, only the active part of the cache counts in two cases, so the working set takes the place of the
+// total. The first case is that the series of active files is missing. Shared memory is then hidden in this amount, and cannot be
+// reclaimed. So the recommender leaves room for the amount even if the pod has no data to cache, and inactive cache would inflate the size.
+// The second case is that an autoscaler scales by memory, since that reads the working set. This function asks for the working sets of
+// those autoscaled pods.
 func (r *usageReader) addPageCache(ctx context.Context, f *fleet, use map[string]prommodel.Matrix, span promapi.Range, scrape scrapeInterval) error {
-	scrape = cmp.Or(scrape, scrapeInterval(time.Minute))
+	scrape = cmp.Or(scrape, scrapeInterval(time.Minute)) // The interval is 0 if it is unknown.
 	query := map[string]string{activeMemory: gauges{scrape, span.Step}.highest(workingSet)}
 	autoscaled, err := r.askAboutPods(ctx, f.podsScaledByMemory(), query, span, max(span.Step, scrape.lookback()))
 	if err != nil {
@@ -75,7 +81,8 @@ func (f *fleet) podsScaledByMemory() (names []string) {
 	return names
 }
 
-// filterPageCache drops the samples of the page cache that say nothing new. It returns the filters for the next read.
+// filterPageCache drops the samples of the page cache that say nothing new. Each container has a filter that remembers what was last
+// written. It returns the updated filters, for the next read.
 func (r *usageReader) filterPageCache(use map[string]prommodel.Matrix) map[containerID]kube.CacheFilter {
 	filters := map[containerID]kube.CacheFilter{}
 	for _, series := range use[model.MetricPageCache] {
@@ -89,14 +96,16 @@ func (r *usageReader) filterPageCache(use map[string]prommodel.Matrix) map[conta
 	return filters
 }
 
-// gapInterval is how often the source says again what the usage of a service lacks.
+// gapInterval is how often the source tells the server again that a measurement is missing for a service.
 const gapInterval = 6 * time.Hour
 
-// gaps returns samples which tell the server that the shared memory or the throttling of a service is unknown. A label normally says that.
-// But if another source reports a service's sizes, the labels are that source's, and this one can only write samples.
+// gaps returns samples which tell the server that the shared memory or the throttling of a service is unknown. A label of the service
+// normally says that. But if another source, such as the one that reads Kubernetes directly, reports a service's sizes, that source also
+// sets the labels, and this one can only write samples.
 //
-// gaps removes the answer unknownThrottling from use, and has to be called before addPageCache. The caller calls stored once the samples
-// are stored.
+// The answers activeMemory and unknownThrottling have a series for each container that lacks the one or the other measurement. gaps removes
+// the latter from use, and has to be called before addPageCache removes the former. The caller calls stored once the samples are stored, so
+// that they are not sent again for gapInterval.
 func (r *usageReader) gaps(f *fleet, use map[string]prommodel.Matrix, to time.Time) (samples []model.Sample, stored func()) {
 	due := map[gap]bool{}
 	for answer, metric := range map[string]string{activeMemory: model.MetricSharedUnknown, unknownThrottling: model.MetricThrottlingUnknown} {
@@ -116,6 +125,7 @@ func (r *usageReader) gaps(f *fleet, use map[string]prommodel.Matrix, to time.Ti
 	}
 }
 
+// gap is a measurement that is missing for a service. metric is that of the sample which says so.
 type gap struct{ service, metric string }
 
 // addSwap replaces the answer swappedMemory by adding it to the memory in use. What is swapped out is still needed.
@@ -129,7 +139,8 @@ func addSwap(use map[string]prommodel.Matrix) {
 	}
 }
 
-// memoryLimit returns the limit in the spec of a container, or 0.
+// memoryLimit returns the limit in the spec of a container, or 0. It leaves out the few pages that Tidemark's agent may have added to make
+// the kubelet repeat a resize (nudges).
 func (f *fleet) memoryLimit(id containerID) int64 {
 	if p := f.pods[id.pod]; p != nil && p.containers[id.name] != nil {
 		return kube.WithoutNudges(p.containers[id.name].MemoryLimit)

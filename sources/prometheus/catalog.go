@@ -20,6 +20,10 @@ import (
 // replicas, and its name comes from --service-name. That takes care in three cases: several workloads may get the same name, which is a
 // conflict; a workload may have been replaced by another one of the same service name; and another source, usually the Kubernetes source,
 // may report the same service. In the last case, this source leaves the present sizes and OOM kills to the other one.
+//
+// A fleet is the workloads that Prometheus shows between two times, either now or in the past. The import reads past fleets, to give the
+// services a history. A size is a stored record of a service: its requests, limits, replicas and labels from some time on. A component is a
+// process that reports its status to the server, such as another source.
 
 const (
 	// maxOutage is how long Prometheus may have no series of a cluster before its workloads give up their names to those of other clusters.
@@ -35,29 +39,29 @@ type service struct {
 	whole          *service        // for a node pool, the service of the whole DaemonSet; otherwise nil
 	hasOtherSource bool            // another source reports its sizes and kills
 	collides       bool            // another workload has its name, so its usage is not read
-	missing        []missingSeries // set by seriesChecker.hold
+	missing        []missingSeries // the series that Prometheus lacks for it, which may stop its scale-downs
 
-	// releaseChanges are the changes of the service's releases within the span that is being read. The first is the one in force at the
-	// time that has been queued so far. Most services have none.
+	// releaseChanges say which versions of the pod template ran, and from when, within the span that is being read. The first entry was in
+	// force at the time up to which sizes have been queued. Most services have none.
 	releaseChanges []releaseChange
 }
 
 // catalog maps containers to services. It remembers what is stored, and which other sources are alive. It is safe for concurrent
 // use, but only one goroutine may call refresh.
 type catalog struct {
-	source    string // our own name
-	template  *template.Template
-	poolLabel string
-	sizesTime time.Time // of the newest size that was read
+	source    string             // our own name
+	template  *template.Template // from --service-name
+	poolLabel string             // the node label that names node pools, if one is configured
+	sizesTime time.Time          // of the newest size that was read
 
 	mu          sync.Mutex
 	sizes       map[string]model.Service         // the newest of each service, stored or about to be
-	unconfirmed map[string]bool                  // sizes that have not been read back yet
+	unconfirmed map[string]bool                  // services whose newest size has not been read back from storage yet
 	imported    map[string]model.Service         // the newest that the import has found of each service; nil without an import
-	others      map[string]*tidemarkv1.Component // components that are alive
+	others      map[string]*tidemarkv1.Component // the other components that are alive, by name
 	present     *fleet                           // the newest fleet; past workloads get the service names that it has
-	clusterSeen map[string]time.Time
-	exported    map[exportedLabel]bool // labels that kube-state-metrics has exported since the source started
+	clusterSeen map[string]time.Time             // when Prometheus last had series of each cluster
+	exported    map[exportedLabel]bool           // labels that kube-state-metrics has exported since the source started
 
 	nodeLabels     map[string]string // by DaemonSet's service: the label for node pools in its policy, or ""
 	nodeLabelsRead time.Time
@@ -69,7 +73,7 @@ func newCatalog(source string, name *template.Template, poolLabel string) *catal
 	return c
 }
 
-// reset forgets all that is dated. No refresh may be under way.
+// reset forgets everything that has a time, so that reading can start over. No refresh may be under way.
 func (c *catalog) reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,7 +81,7 @@ func (c *catalog) reset() {
 	c.present, c.clusterSeen = &fleet{}, map[string]time.Time{}
 }
 
-// refresh reads what has been written since the last call.
+// refresh reads the sizes that any source has stored since the last call, and which components are alive.
 func (c *catalog) refresh(ctx context.Context, from store) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -113,8 +117,9 @@ func (c *catalog) refresh(ctx context.Context, from store) error {
 	return nil
 }
 
-// forgetDeleted frees what is known of deleted services, given the time up to which sizes have been read. The time of a deletion
-// stays for as long as a late OOM kill could bring a size from before it.
+// forgetDeleted frees what is known of deleted services. read is the time up to which Prometheus has been read. At first only the time of
+// the deletion is kept, because an OOM kill that is found late comes with a size from before the deletion. Once no such kill can be
+// reported any more (maxKillAge), the entry is removed.
 func (c *catalog) forgetDeleted(read time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,12 +146,13 @@ func (c *catalog) setSize(s model.Service, since time.Time) model.Service {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	previous := c.sizes[s.Name].Time
-	if !c.unconfirmed[s.Name] { // storage dates a row that has just arrived up to a second too early
+	// A time that was read back from storage may be up to a second too early, and the new size has to sort after the real one.
+	if !c.unconfirmed[s.Name] {
 		previous = previous.Add(time.Second)
 	}
 	s.Time = later(since, previous.Add(time.Millisecond))
 	c.sizes[s.Name], c.unconfirmed[s.Name] = s, true
-	if c.imported != nil { // Another source may yet take the service over.
+	if c.imported != nil { // Another source may take the service over during the import, which then continues from this size.
 		c.imported[s.Name] = s
 	}
 	return s
@@ -204,7 +210,8 @@ func (c *catalog) missingFrom(f *fleet) []model.Service {
 
 func (c *catalog) isOwn(s model.Service) bool { return s.Workload != nil && s.Source == c.source }
 
-// isForeign reports whether a service belongs to another source.
+// isForeign reports whether a service belongs to another source. A service that the other source has deleted stays its own for
+// deletionDelay, or this source would bring it back from old series.
 func (c *catalog) isForeign(s model.Service) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -220,7 +227,9 @@ func (c *catalog) isForeignLocked(s model.Service) bool {
 		return time.Since(s.Time) < deletionDelay
 	case !owner.GetStopped():
 		return true
-	default: // a Prometheus source that has stopped is probably this one, under its earlier URL
+	// The other source has stopped. If it read Prometheus, it was probably this very source under an earlier URL, so its services are taken
+	// over, unless they are in a conflict. Only the Kubernetes source reports the UIDs of workloads, and it keeps its services.
+	default:
 		return s.Workload.GetUid() != "" || s.Conflict != ""
 	}
 }
@@ -251,7 +260,8 @@ func (c *catalog) setPresent(f *fleet) {
 	maps.DeleteFunc(c.clusterSeen, func(_ string, seen time.Time) bool { return f.to.Sub(seen) > maxOutage })
 }
 
-// assign finds the services of a fleet.
+// assign finds the services of a fleet. It names each workload, chooses one workload for each name, and fills f.services and f.byContainer.
+// Workloads that cannot be named go into f.unnamed.
 func (c *catalog) assign(f *fleet) {
 	f.services, f.byContainer, f.unnamed = map[string]*service{}, map[containerID]*service{}, nil
 	byName := map[string][]*kube.Workload{}
@@ -307,7 +317,9 @@ func (c *catalog) addPodsFromStoredSizesLocked(f *fleet) {
 	}
 }
 
-// resolveLocked returns the workload that gets a name, if any, and the conflict if others want it too.
+// resolveLocked returns the workload that gets a name, if any, and a description of the conflict if other candidates have that name too. In
+// a past fleet, the choice follows the workload that has the name today. Otherwise it follows the Kubernetes source, if that reports the
+// service, and else kube.Resolve chooses among the workloads that exist.
 func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Workload) (chosen *kube.Workload, conflict string) {
 	only := func(keep func(*kube.Workload) bool) []*kube.Workload {
 		return slices.DeleteFunc(slices.Clone(candidates), func(w *kube.Workload) bool { return !keep(w) })
@@ -316,10 +328,11 @@ func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Worklo
 		return only(func(w *kube.Workload) bool { return model.SameWorkload(w.ToAPI(""), other) })
 	}
 	if present := c.present.services[name]; f.isHistory && present != nil {
-		// The history belongs to the name, also where each release is a workload of its own.
-		now := present.workload.Ref
+		// The history belongs to the name. For example, if each release is a Deployment of its own, such as web-v1 and web-v2, and
+		// --service-name calls both web, then the past of web-v1 counts for web-v2. During a conflict, only the very same workload counts.
+		presentRef := present.workload.Ref
 		if present.Conflict == "" {
-			chosen, _ = kube.Resolve(only(func(w *kube.Workload) bool { return isPredecessor(w.Ref, now) }), c.previousLocked(name))
+			chosen, _ = kube.Resolve(only(func(w *kube.Workload) bool { return isPredecessor(w.Ref, presentRef) }), c.previousLocked(name))
 		} else {
 			chosen, _ = kube.Resolve(same(present.Workload), nil)
 		}
@@ -337,7 +350,7 @@ func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Worklo
 	_, wasSeen := c.clusterSeen[cluster]
 	hasOutage := wasSeen && !f.clusters[cluster]
 	if hasOutage && stored.Conflict != "" {
-		return nil, "" // an outage does not end the conflict
+		return nil, "" // The other workload's cluster is only missing from Prometheus, so the conflict goes on.
 	}
 	return kube.Resolve(candidates, c.previousLocked(name))
 }
@@ -355,6 +368,8 @@ func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 // addServicesLocked adds the services of a workload to a fleet: those of its main container, its sidecars and its node pools.
 func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
 	stored := c.sizes[name]
+	// Another source may have stored this name. If that is for the same workload (shared), this source only adds usage. If it is for a
+	// different workload, the two sources are in conflict, and reporter is the source that has found that.
 	isTaken := stored.Exists() || isShared(stored, w)
 	hasOtherSource := c.isForeignLocked(stored) && isTaken
 	reporter := ""
@@ -377,6 +392,7 @@ func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict
 			s.workload, s.whole = part, f.services[model.WithoutPool(s.Name)]
 		}
 		s.Source, s.Conflict, s.ConflictReporter = c.source, cmp.Or(conflict, s.Conflict), reporter
+		// If Prometheus has no series of limits, they are unknown, which differs from a container without limits.
 		limitsKnown := f.limitsKnown[w.Cluster]
 		if w.storedService != nil {
 			limitsKnown = w.storedService.Limits.Known
@@ -423,14 +439,15 @@ func (f *fleet) addPredecessors(name string, candidates []*kube.Workload) {
 	}
 }
 
-// attribute assigns the containers of a past pod to a main service and to the services of its sidecars.
+// attribute assigns the containers of a past pod to a main service and to the services of its sidecars. A container that already belongs to
+// the service of a DaemonSet's node pool stays there.
 func (f *fleet) attribute(id podID, containers []kube.Container, main *service) {
 	if len(containers) == 0 {
 		return
 	}
-	own := main.Workload.GetContainer()
-	if !slices.ContainsFunc(containers, func(c kube.Container) bool { return c.Name == own }) {
-		own = kube.MainContainer(containers)
+	mainContainer := main.Workload.GetContainer()
+	if !slices.ContainsFunc(containers, func(c kube.Container) bool { return c.Name == mainContainer }) {
+		mainContainer = kube.MainContainer(containers)
 	}
 	for _, c := range containers {
 		isInPool := f.byContainer[containerID{id, c.Name}] != nil && f.byContainer[containerID{id, c.Name}].whole != nil
@@ -438,13 +455,14 @@ func (f *fleet) attribute(id podID, containers []kube.Container, main *service) 
 			f.byContainer[containerID{id, c.Name}] = sidecar
 		}
 	}
-	if f.byContainer[containerID{id, own}] == nil {
-		f.byContainer[containerID{id, own}] = main
+	if f.byContainer[containerID{id, mainContainer}] == nil {
+		f.byContainer[containerID{id, mainContainer}] = main
 	}
 }
 
 // isShared reports whether a service that another source has stored is for this very workload, so that the two sources do not conflict. If
-// the other source reads Prometheus too, the two count as watching the same cluster only if they give it the same name.
+// the other source reads Prometheus too, the two count as watching the same cluster only if they give it the same name. A stored workload
+// with a UID is from the Kubernetes source.
 func isShared(stored model.Service, w *workload) bool {
 	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
 	if stored.Workload == nil {

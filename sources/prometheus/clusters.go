@@ -15,7 +15,8 @@ import (
 // "cluster". If --cluster-label names another one, this file translates the queries and the answers. It also detects clusters that are
 // mixed up because their label is not known.
 
-// withClusterLabel returns a query that groups and joins by the configured label. The label always comes first in its list.
+// withClusterLabel returns a query that groups and joins by the configured label instead of "cluster". Replacing text is enough, because
+// all queries put that label first in their lists of labels, as in by (cluster, namespace).
 func (p *Prometheus) withClusterLabel(query string) string {
 	if p.ClusterLabel == "" {
 		return query
@@ -33,7 +34,8 @@ func (p *Prometheus) renameClusterLabel(answer model.Matrix) {
 	}
 }
 
-// duplicatesQuery returns the series of the workloads that have more than one.
+// duplicatesQuery returns a query for the workloads that appear more than once. For each kind it takes a series that every workload has
+// exactly once, such as kube_deployment_spec_replicas. $workload stands for the labels that identify a workload.
 func duplicatesQuery(scrape scrapeInterval) string {
 	var queries []string
 	for _, kind := range slices.Sorted(maps.Keys(declaringSeries)) {
@@ -48,6 +50,7 @@ var copyLabels = []string{
 	"job", "instance", "endpoint", "service", "container", "pod", "node", "uid", "replica", "shard", "revision", "version", "chart", "schedule", "policy",
 }
 
+// mergedClusters is noted on a workload that may be a mix of several. It stops scale-downs of both CPU and memory.
 var mergedClusters = missingSeries{name: "label that tells clusters apart", cost: "their workloads of the same name are merged", holdsCPU: true, holdsMemory: true}
 
 // findMergedClusters finds the workloads that have several series which differ in an unknown label. That label probably names the cluster,
@@ -63,6 +66,7 @@ func (f *fleet) findMergedClusters(duplicates model.Matrix) (problem error) {
 			isCopy := slices.ContainsFunc(copyLabels, func(part string) bool { return strings.Contains(string(name), part) })
 			if w := f.workloads[ref]; w != nil && !isCopy && series.Metric[name] != first[ref][name] {
 				w.lacks(mergedClusters)
+				// Taking the maximum keeps the message the same from one poll to the next.
 				example = max(example, fmt.Sprintf("%s has series that differ in the label %.100q: if that names the cluster, pass --cluster-label=%.100[2]s",
 					ref.Kind+" "+ref.Namespace+"/"+ref.Name, name))
 			}

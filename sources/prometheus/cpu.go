@@ -13,6 +13,10 @@ import (
 // This file has the queries for CPU usage and throttling. The present is read as samples of about a minute. History is read in slots of ten
 // minutes, each with its mean and its peak. Most of the PromQL is for containers that have too few samples for a plain rate, because they
 // are new, short-lived or rarely scraped.
+//
+// Placeholders that cpuValues does not fill in are replaced when the query is sent. $container and $pod are the labels that identify such
+// an object, and $real selects real containers, as opposed to a pod's own cgroup. $step is the step of the query, $seconds is the same in
+// seconds, and $window is how far back each value looks.
 
 // The names of the queries that are asked only about history.
 const (
@@ -21,7 +25,11 @@ const (
 	cpuOfFirstSample = "CPU usage of new containers"
 )
 
-// cpuValues fills in the counter and the windows of a query for CPU usage.
+// cpuValues fills in the placeholders that depend on the scrape interval, and $cpu, which is the counter of CPU usage.
+//
+// $minute is a window whose samples span about a minute. $recent has at least one sample of each running container, and $lookback has a
+// few. $slot is a slot, or $recent if that is longer, and $whole is a slot plus $lookback. $shortest is the least age in seconds by which a
+// first sample is divided, so that a very young container does not get an absurd rate.
 func cpuValues(scrape scrapeInterval) *strings.Replacer {
 	return strings.NewReplacer(
 		"$cpu", "container_cpu_usage_seconds_total{$real}", "$minute", promDuration(time.Minute+min(time.Duration(scrape), 30*time.Second)),
@@ -57,6 +65,7 @@ func throttledQuery(scrape scrapeInterval) string {
 	return "$seconds * " + throttledShare(cpuValues(scrape).Replace(rate))
 }
 
+// lastTermination returns a query for the Unix time at which each container last ended, which is about when it started again.
 func lastTermination(window string) string {
 	return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp["+window+"])") + " > 0)"
 }
@@ -69,7 +78,8 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 		model.MetricCPU: `max by ($container) (rate($cpu[$step]))`,
 		cpuPeak:         `max by ($container) (max_over_time(rate($cpu[$minute])[$step:30s]))`,
 	}
-	// This leaves out the containers that existed two slots ago. They have run for a whole slot, which shows their usage.
+	// rate averages over the whole slot, even if a container ran for only a part of it. deriv gives the usage while it ran. The query
+	// leaves out the containers that existed two slots ago, because they have run for a whole slot, which shows their usage.
 	ofStarts = map[string]string{
 		cpuOfShort: `max by ($container) (deriv($cpu[$step]) and resets($cpu[$step]) == 0 unless last_over_time($cpu[$lookback] offset ` +
 			promDuration(2*recommender.SlotLength) + `))`,
@@ -106,6 +116,7 @@ func completeCPU(used map[string]float64, older int) bool {
 	}
 	_, hasMemory := used[model.MetricMemory]
 	switch {
+	// mean divided by the usage while it ran (cpuOfShort) is the share of the slot in which the replica ran.
 	case hasMean && (older == 0 || 2*mean >= used[cpuOfShort]):
 		mean = max(mean, used[cpuOfShort])
 	case !hasMean && hasPeak && hasMemory: // it has one sample

@@ -9,11 +9,13 @@ import (
 	"github.com/tidemark-project/tidemark/clients/monitor"
 )
 
-// gracePeriod is how long a task may fail before that is a problem. A lost connection or a quick restart is none.
+// gracePeriod is how long a task may fail before the status shows a problem. A lost connection or a quick restart of the server should not
+// raise an alarm.
 const gracePeriod = 10 * time.Second
 
-// Monitored returns work that records its outcomes: as metrics, as a problem while it keeps failing, and as readiness once it has
-// succeeded. Each task of a monitor needs its own name. The monitor may be nil.
+// Monitored wraps work so that its outcomes are recorded in a monitor, which serves the metrics, status and readiness of the process. Work
+// that keeps failing is shown as a problem, and the first success makes the process ready. task names the work, and must be unique within
+// the monitor. The monitor may be nil.
 func Monitored(m *monitor.Monitor, task string, work func(context.Context) error) func(context.Context) error {
 	labels := prometheus.Labels{"task": task}
 	durations := m.Metrics().NewHistogram(prometheus.HistogramOpts{
@@ -30,7 +32,7 @@ func Monitored(m *monitor.Monitor, task string, work func(context.Context) error
 	return func(ctx context.Context) error {
 		begin := time.Now()
 		err := work(ctx)
-		if ctx.Err() != nil {
+		if ctx.Err() != nil { // A shutdown is no failure.
 			return err
 		}
 		durations.Observe(time.Since(begin).Seconds())

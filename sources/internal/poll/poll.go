@@ -1,4 +1,5 @@
-// Package poll has the loop and the calls that all sources share.
+// Package poll has the retry loop and the calls to Tidemark's server that all sources share. A source is a program that collects data, or
+// asks the server for evaluations. An evaluation computes the recommended size of a service, which is one container of a workload.
 package poll
 
 import (
@@ -24,11 +25,11 @@ const (
 )
 
 // Repeat calls work at every interval until the context ends. Work that fails is tried again after a
-// growing pause of up to 5 seconds. Only the first of equal errors is logged.
+// growing pause of up to 5 seconds. An error is not logged again while it stays the same.
 func Repeat(ctx context.Context, interval time.Duration, logger *slog.Logger, work func(context.Context) error) {
 	pauses := backoff.NewExponentialBackOff()
 	pauses.MaxInterval = 5 * time.Second
-	failure := ""
+	lastError := ""
 	for {
 		begin := time.Now()
 		err := work(ctx)
@@ -38,14 +39,14 @@ func Repeat(ctx context.Context, interval time.Duration, logger *slog.Logger, wo
 			return
 		case err != nil:
 			pause = pauses.NextBackOff()
-			if err.Error() != failure {
+			if err.Error() != lastError {
 				logger.WarnContext(ctx, "interrupted, trying again", "error", err)
 			}
-			failure = err.Error()
-		case failure != "":
+			lastError = err.Error()
+		case lastError != "":
 			logger.InfoContext(ctx, "working again")
 			pauses.Reset()
-			failure = ""
+			lastError = ""
 		}
 		ctxtime.Sleep(ctx, pause)
 		if ctx.Err() != nil {
@@ -67,8 +68,8 @@ func Retry(ctx context.Context, logger *slog.Logger, work func(context.Context) 
 	})
 }
 
-// Enqueue requests evaluations and returns the services that were not in the queue already. Requests that the server refuses are
-// logged and dropped, as they would be refused again.
+// Enqueue requests evaluations, and returns the services that were not in the server's queue already. A request that the server refuses is
+// logged and dropped, as it would be refused again. The exception is the code Unavailable, which is returned so that the caller retries.
 func Enqueue(
 	ctx context.Context, server tidemarkv1.RecommendationServiceClient, logger *slog.Logger, requests []*tidemarkv1.EnqueueRequest,
 ) (queued []string, err error) {
@@ -94,13 +95,14 @@ func Enqueue(
 	return queued, nil
 }
 
-// Service is a listed service and the time of its last evaluation or request.
+// Service is the name of a service, and the time when it was last evaluated or an evaluation was last requested.
 type Service struct {
 	Name      string
 	Evaluated time.Time
 }
 
-// EvaluateTime returns when a service was last evaluated. It is zero if a clock that was ahead has dated that, so the service is due.
+// EvaluateTime returns when a service was last evaluated. If that is in the future, a clock was ahead. It then returns the zero time, so
+// that the service is due at once instead of waiting for that date.
 func EvaluateTime(r *tidemarkv1.Recommendation) time.Time {
 	if at := r.GetEvaluateTime().AsTime(); !model.IsAhead(at) {
 		return at

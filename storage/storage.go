@@ -11,8 +11,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// ErrUnavailable is wrapped by errors that mean an outage of the database. The server waits and retries after those. Other
-// errors count against the services in the call.
+// ErrUnavailable is wrapped by errors that mean an outage of the database. Tidemark's server waits and retries after those. After any other
+// error, it suspects the rows of the services (containers of workloads) that the call was about.
 var ErrUnavailable = clickhouse.ErrUnavailable
 
 // Config says how to connect to ClickHouse. Only Addr is required.
@@ -29,15 +29,16 @@ type Config struct {
 // Schema holds the settings of the tables. Where a field is zero, existing tables keep their setting and new ones get the default.
 type Schema struct {
 	Cluster     string   // replicates the tables to all servers of this ClickHouse cluster, and spreads them over its shards
-	SignalKinds []string // further metrics whose samples above 0 cause an evaluation
+	SignalKinds []string // further metrics of which a sample above 0 has its service evaluated at once
 	SampleDays  int      // retention of samples; default: 3
 	HistoryDays int      // retention of usage, signals, old recommendations and advice; default: 90
 }
 
-// DB is a pool of connections to the tables, and safe for concurrent use. It fits server.Tables and the field Tables of every source.
+// DB is a pool of connections to the tables, and safe for concurrent use. It fits server.Tables, and the field Tables of every source (a
+// program that writes usage and sizes).
 //
-// Give it to the server as [Open] returned it: a wrapper hides the queries behind IngestService and HistoryService. To replace
-// ClickHouse, implement server.Tables rather than DB, which may gain methods.
+// Give it to the server as [Open] returned it. The server finds further methods by type assertion, so with a wrapper its IngestService and
+// HistoryService would lack their queries. To replace ClickHouse, implement server.Tables rather than DB, which may gain methods.
 type DB interface {
 	// Migrate creates the database and its tables or upgrades them, like "tidemark schema apply". It is safe to repeat.
 	Migrate(ctx context.Context, schema Schema) error
@@ -66,6 +67,7 @@ type DB interface {
 	Runs(ctx context.Context, schedules []string, limit int) ([]*tidemarkv1.Run, error)
 	SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error
 
+	// sealed keeps other packages from implementing DB, so that new methods break nobody.
 	sealed()
 }
 

@@ -13,14 +13,17 @@ import (
 
 // This file reads crashes, which are runs of a container that have failed for another reason than an OOM kill. The series with the time of
 // the last termination may be missing, and a restart of the whole pod hides why a container ended, so there are three queries.
+//
+// Each crash becomes a signal: a sample that reports an event of a service (one container of a workload) to Tidemark's server. In the
+// queries, $container and $pod stand for the labels that identify one, and $window for how far back a value looks.
 
 var crashReasons = fmt.Sprintf("reason=~%q", anyOf(kube.CrashReasons))
 
 // The answers to crashQueries.
 const (
-	datedCrashes   = "crashes"
-	undatedCrashes = "crashes without a time"
-	hiddenEnds     = "restarts of whole pods"
+	datedCrashes   = "crashes"                // Prometheus has the time of the termination
+	undatedCrashes = "crashes without a time" // only the restart counter has risen, so the crash is dated at that minute
+	hiddenEnds     = "restarts of whole pods" // all containers were restarted, so the cause may also have been an OOM kill
 )
 
 // crashQueries returns queries, for steps of a minute, for the containers that have crashed within the step. The values of times are the
@@ -34,8 +37,10 @@ func crashQueries() (times map[string]string, exitCodes string) {
 	// For a window after an OOM kill, the series of the crash before it is still there.
 	otherEnd := withInit(fmt.Sprintf("kube_pod_container_status_last_terminated_reason{reason!~%q}", anyOf(kube.CrashReasons)))
 	crashed := fmt.Sprintf("(%s == 1 unless max by ($container) (%s) == 1)", at("last_terminated_reason{"+crashReasons+"}", ""), otherEnd)
+	// The time of the last termination is recent, and differs from the one that was shown a minute before.
 	dated := fmt.Sprintf("((%[1]s > time() - %[2]g unless %[1]s == %[3]s) and %[4]s)",
 		terminated, maxKillAge.Seconds(), at("last_terminated_timestamp", before), crashed)
+	// `time() + 0 * (...)` gives the time of the step to each container whose restart counter has risen.
 	undated := fmt.Sprintf("(time() + 0 * (%s > %s) and %s unless %s)", at("restarts_total", ""), at("restarts_total", before), crashed, terminated)
 	hidden := fmt.Sprintf("(time() + 0 * (%s > %s) and %s == 1)",
 		at("restarts_total", ""), at("restarts_total", before), at(fmt.Sprintf("last_terminated_reason{reason=%q}", kube.RestartingAll), ""))
@@ -44,7 +49,8 @@ func crashQueries() (times map[string]string, exitCodes string) {
 }
 
 // readCrashes returns the signals for the crashes that Prometheus first showed between two times. It asks at whole minutes, so a crash
-// without a time gets the same one whenever it is read.
+// without a time gets the same one whenever it is read. The fleet f has the workloads and pods of that span, and maps their containers to
+// services.
 func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.Time) ([]model.Sample, error) {
 	span := promapi.Range{Start: from.Truncate(time.Minute).Add(time.Minute), End: to.Truncate(time.Minute), Step: time.Minute}
 	if span.Start.After(span.End) {
@@ -81,6 +87,8 @@ func (r *usageReader) readCrashes(ctx context.Context, f *fleet, from, to time.T
 				crash.Value = model.UnknownCause
 			}
 			signals = append(signals, crash)
+			// Some programs, such as a JVM, exit with a known code when they run out of memory, before the kernel would kill them. Such a
+			// crash is also reported as a lack of memory, with the container's memory limit as its value.
 			if !s.hasOtherSource && r.engines.ranOutOfMemory(s.Name, int32(codes[at])) {
 				crash.Metric, crash.Value = model.MetricMemoryRefusal, r.engines.limitAt(at.container, crashed)
 				signals = append(signals, crash)

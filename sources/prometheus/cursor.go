@@ -19,11 +19,11 @@ const widenAfter = 4
 // cursor is a reader's position in time.
 type cursor struct {
 	read    time.Time     // everything before it has been read
-	atOnce  time.Duration // how much history the next queries cover
+	atOnce  time.Duration // the length of the next round
 	longest time.Duration // the most that atOnce becomes
 	streak  int           // rounds of that length that have succeeded in a row
 	widenAt int           // the streak after which rounds become longer
-	gauge   metrics.Gauge
+	gauge   metrics.Gauge // exports read as a metric
 }
 
 func (p *Prometheus) newCursor(task string) cursor {
@@ -37,19 +37,21 @@ func (c *cursor) advance(to time.Time) {
 	c.gauge.Set(float64(to.Unix()))
 }
 
-// catchUp calls read for one round after another, until the cursor is near the present. read must advance the cursor. Rounds are whole
-// slots of ten minutes.
+// catchUp calls read for one round after another, until the cursor is near the present. read must advance the cursor. History is stored in
+// slots of ten minutes, so each round covers whole slots.
 //
 // A round that fails may be too much for Prometheus, so the next one is half as long. After some successes the length is doubled again,
-// because one hour with many pods says little about the others. If the longer round fails at once, Prometheus' limit is probably a lasting
-// one, and the next attempt waits for twice as many successes. A failure that follows a success is not returned, because the caller would
-// pause for it.
+// because one hour with many pods says little about the others. If the longer round fails at once, Prometheus probably can never answer
+// that much, and the next attempt waits for twice as many successes.
+//
+// If a round fails right after one that has succeeded, catchUp retries at once with the shorter length. It does not return that error,
+// because the caller pauses after each error.
 func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, from, to time.Time) error) error {
-	isWidened := false
+	isWidened := false // this round is the first one after the length was doubled
 	for time.Since(c.read) >= historyAfter {
 		from := c.read.Truncate(recommender.SlotLength)
 		err := read(ctx, from, earlier(from.Add(c.atOnce), time.Now().Truncate(recommender.SlotLength)))
-		if errors.Is(err, errUnreachable) || err != nil && ctx.Err() != nil {
+		if errors.Is(err, errUnreachable) || (err != nil && ctx.Err() != nil) { // A shorter round would not help.
 			return err
 		}
 		if err != nil {
@@ -75,13 +77,14 @@ func (c *cursor) catchUp(ctx context.Context, read func(ctx context.Context, fro
 	return nil
 }
 
-// finish calls poll until that succeeds. After an error it tries again only if the rounds have become shorter, since the same queries would
-// fail again.
+// finish calls poll, which runs catchUp on this cursor, until it succeeds. After an error it tries again only if the rounds have become
+// shorter, since the same queries would fail again.
 func (c *cursor) finish(ctx context.Context, poll func(context.Context) error) error {
 	for {
 		read, length := c.read, c.atOnce
 		err := poll(ctx)
-		isShorter := c.atOnce < length || c.read.After(read) && c.atOnce < c.longest
+		// Within one poll, rounds may grow and then shrink again. So a poll that has advanced and ends below the longest length counts too.
+		isShorter := c.atOnce < length || (c.read.After(read) && c.atOnce < c.longest)
 		if err == nil || ctx.Err() != nil || !isShorter {
 			return err
 		}

@@ -21,17 +21,20 @@ import (
 // An engine is the program in a container, such as Redis or a JVM. Many engines have metrics that show their setting, which is how much
 // memory they are configured to use. Some also count refusals: requests that they reject for lack of memory, without being OOM-killed. The
 // description of each engine has the queries for both.
+//
+// A service is one container of a workload. A fleet is a snapshot of all workloads and pods, which maps containers to services. Each
+// refusal is written as a signal, a sample that reports the event to Tidemark's server.
 
 // refusalBackfill is how far back refusals are read at the start, or after an outage.
 const refusalBackfill = time.Hour
 
-// engineReader reads the settings and refusals of engines. It does so also for the services of another source, which cannot see those
-// metrics.
+// engineReader reads the settings and refusals of engines. It does so also for services whose sizes another source reports, such as the one
+// that watches the Kubernetes API, because that source cannot see these metrics.
 type engineReader struct {
 	*Prometheus
-	read     map[*engines.Engine]time.Time // up to when
+	read     map[*engines.Engine]time.Time // up to when each engine has been read
 	settings map[string]*runningEngine     // by service
-	limits   map[containerID]observedLimit
+	limits   map[containerID]observedLimit // of the containers that run an engine
 	// saveErr is why settings could not be stored in this poll. Each further try would delay the signals by its retries.
 	saveErr error
 }
@@ -51,7 +54,8 @@ func (p *Prometheus) newEngineReader() *engineReader {
 	return &engineReader{Prometheus: p, read: map[*engines.Engine]time.Time{}, settings: map[string]*runningEngine{}}
 }
 
-// poll reads each engine once an interval. The query of a user's description may be wrong, so a failure stops nothing else.
+// poll notes the memory limits of the engines' containers, and reads each engine once an interval. Users can describe their own engines,
+// and their queries may be wrong. So the failure of one engine does not stop the others.
 func (r *engineReader) poll(ctx context.Context) {
 	f, now := r.catalog.getPresent(), time.Now().Truncate(r.Interval)
 	limits := map[containerID]observedLimit{}
@@ -77,6 +81,7 @@ func (r *engineReader) poll(ctx context.Context) {
 	}
 }
 
+// readEngine stores the present settings of one kind of engine, and its refusals since the last read.
 func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines.Engine, now time.Time) error {
 	const mostSteps = 120
 	queries, span := map[string]string{}, at(now)
@@ -85,6 +90,7 @@ func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines
 	}
 	if len(engine.RefusalQueries) > 0 { // A refusal shows as a rise of a counter, so this takes a range of values.
 		length := now.Sub(later(r.read[engine], now.Add(-refusalBackfill)))
+		// The step is rounded up to whole intervals, and the length to whole steps.
 		span.Step = (length/mostSteps + r.Interval - 1).Truncate(r.Interval)
 		span.Start = now.Add(-(length + span.Step - 1).Truncate(span.Step))
 	}
@@ -100,9 +106,10 @@ func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines
 			counters = append(counters, answers[queryName(engine, i)]...)
 		}
 	}
-	beside, settingsErr := r.readMemoryOutsideSetting(ctx, f, engine, settings, now) // Refusals count without the settings.
+	// If the settings cannot be read or stored, the refusals are stored nevertheless.
+	outside, settingsErr := r.readMemoryOutsideSetting(ctx, f, engine, settings, now)
 	if settingsErr == nil {
-		settingsErr = r.saveSettings(ctx, f, engine, settings, beside, now)
+		settingsErr = r.saveSettings(ctx, f, engine, settings, outside, now)
 	}
 	if err := r.saveSamples(ctx, r.refusals(f, engine, counters, settings, span)); err != nil {
 		return err
@@ -128,6 +135,7 @@ func (r *engineReader) readMemoryOutsideSetting(ctx context.Context, f *fleet, e
 	}
 	query, window := "max by ($container) (min_over_time("+rss+"[$window]))", recent
 	var filled prommodel.Matrix
+	// The setting is for shared memory, such as PostgreSQL's shared buffers.
 	if engine.Shared {
 		query = fmt.Sprintf("max by ($container) (max_over_time(%s[$window])) > 0 or max by ($container) (max_over_time(%s[$window]))", rss, workingSet)
 		window = max(recent, min(now.Sub(r.read[engine]), r.Backfill, recommender.Window))
@@ -142,7 +150,7 @@ func (r *engineReader) readMemoryOutsideSetting(ctx context.Context, f *fleet, e
 		}
 		filled = append(filled, answer...)
 	}
-	inside := map[containerID]int64{}
+	inside := map[containerID]int64{} // the private bytes that are part of the setting
 	for _, series := range filled {
 		if id, s := f.engineOf(engine, series.Metric); s != nil {
 			inside[id] = max(inside[id], int64(last(series)))
@@ -153,6 +161,7 @@ func (r *engineReader) readMemoryOutsideSetting(ctx context.Context, f *fleet, e
 	for _, series := range answers[name] {
 		id := containerOf(series.Metric)
 		if bytes, ok := inside[id]; ok && f.byContainer[id] != nil {
+			// A DaemonSet may have a service for each node pool and one for all of its pods. withWhole returns both that apply.
 			for _, s := range f.byContainer[id].withWhole() {
 				beside[s.Name] = max(beside[s.Name], min(int64(last(series))-bytes, size.MaxMemoryBytes))
 			}
@@ -161,13 +170,16 @@ func (r *engineReader) readMemoryOutsideSetting(ctx context.Context, f *fleet, e
 	return beside, err
 }
 
-// saveSettings writes the settings that the server has to be told. Of several replicas, the one that claims the most counts.
+// saveSettings writes the settings that are new, have changed, or would soon expire on the server. If the replicas of a service differ, the
+// highest setting counts, and among equal ones that with the lowest memory limit. beside has the memory that each service uses in addition
+// to its setting.
 func (r *engineReader) saveSettings(
 	ctx context.Context, f *fleet, engine *engines.Engine, answer prommodel.Matrix, beside map[string]int64, now time.Time,
 ) error {
 	highest := map[string]model.Setting{}
 	for _, series := range answer {
 		id, s := f.engineOf(engine, series.Metric)
+		// The answer may cover a range of time. A series that ends before now no longer shows a present setting.
 		if s == nil || series.Values[len(series.Values)-1].Timestamp.Time().Before(now) {
 			continue
 		}
@@ -183,7 +195,8 @@ func (r *engineReader) saveSettings(
 	for service, setting := range highest {
 		var written model.Setting
 		if known := r.settings[service]; known != nil {
-			if known.engine != engine && known.setting.FloorBytes >= setting.FloorBytes { // it exports the series of two engines
+			// A container may export the series of two engines. The engine that needs more memory (FloorBytes) counts.
+			if known.engine != engine && known.setting.FloorBytes >= setting.FloorBytes {
 				continue
 			}
 			written = known.setting
@@ -214,6 +227,8 @@ func (r *engineReader) refusals(f *fleet, engine *engines.Engine, counters, sett
 		moment
 		value prommodel.SampleValue
 	}
+	// answered has the steps in which the exporter showed a container's setting. counted has each value that any counter of a container had
+	// in each step.
 	answered, counted := valuesOf(settings), map[count]bool{}
 	for _, series := range counters {
 		for _, point := range series.Values {
@@ -228,8 +243,10 @@ func (r *engineReader) refusals(f *fleet, engine *engines.Engine, counters, sett
 		for i, point := range series.Values {
 			before := moment{containerOf(series.Metric), point.Timestamp.Add(-span.Step)}
 			_, hadAnswered := answered[before]
-			isNew := hadAnswered && !counted[count{before, point.Value}] // and not the same counter under other labels
-			if point.Value > 0 && (i == 0 && isNew || i > 0 && point.Value != series.Values[i-1].Value) {
+			// If the step before had the same value, this is an old counter whose labels have changed.
+			hasAppeared := i == 0 && hadAnswered && !counted[count{before, point.Value}]
+			hasChanged := i > 0 && point.Value != series.Values[i-1].Value
+			if point.Value > 0 && (hasAppeared || hasChanged) {
 				when := point.Timestamp.Time()
 				signals = append(signals, model.Sample{Service: s.Name, Replica: id.pod.name, Metric: model.MetricMemoryRefusal, Time: when, Value: r.limitAt(id, when)})
 			}
@@ -259,7 +276,9 @@ func (r *engineReader) ranOutOfMemory(service string, exitCode int32) bool {
 // comes from an exporter in another container of the same pod. An exporter that runs in a pod of its own tells nothing about that pod.
 func (f *fleet) engineOf(engine *engines.Engine, m prommodel.Metric) (containerID, *service) {
 	id := containerOf(m)
-	if f.pods[id.pod] == nil { // exporters may lack the label of the cluster, or use it for their database's
+	// The series may lack the label cluster, or use it for the name of a database cluster. Then look for the pod in all clusters, and
+	// accept only a single match.
+	if f.pods[id.pod] == nil {
 		var matches []podID
 		for cluster := range f.clusters {
 			for _, label := range slices.Compact([]string{cluster, strings.TrimPrefix(cluster, f.clusterName)}) {
@@ -273,8 +292,9 @@ func (f *fleet) engineOf(engine *engines.Engine, m prommodel.Metric) (containerI
 		}
 		id.pod = matches[0]
 	}
-	// The last match of these wins: the main container, a container that is named after the engine, and the container that has exported the
-	// series, if the engine exports its series itself.
+	// Choose among the pod's containers. From the weakest evidence to the strongest: it is the main container, it is named after the
+	// engine, or it has exported the series and the engine exports its series itself (InProcess). A container such as redis-exporter is
+	// named after the engine but does not run it.
 	var chosen *service
 	rank := 0
 	for _, s := range f.servicesOf(containerID{pod: id.pod}) {

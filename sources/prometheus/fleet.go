@@ -23,6 +23,10 @@ import (
 
 // This file builds a fleet: a picture of all workloads, pods and containers in a span of time, from the series of kube-state-metrics. Begin
 // with readFleet, which runs the queries below and puts their answers together. catalog.assign then finds the services of a fleet.
+//
+// A service is one container of a workload, and is what Tidemark recommends a size for. In the queries, $container, $pod and $workload
+// stand for the labels that identify such an object, $real selects containers as opposed to a pod's cgroup and sandbox, and $window is how
+// far back a value looks. withInit extends a query to init containers.
 
 // The names of the queries in fleet.queries and readFleet. Their answers have the same names, and errors show them.
 const (
@@ -86,6 +90,7 @@ func (f *fleet) queries() map[string]string {
 			strings.ToLower(kind)))
 	}
 	return map[string]string{
+		// A cluster counts if it has pods with usable labels, or if it has nodes and no pods at all.
 		clusters: fmt.Sprintf("count by (cluster) (%s) or (count by (cluster) (%s) unless count by (cluster) (%s))",
 			current(`kube_pod_owner{pod!="", exported_pod=""}`), current("kube_node_info"), current("kube_pod_owner")),
 		podOwners: podOwnersQuery,
@@ -97,7 +102,7 @@ func (f *fleet) queries() map[string]string {
 		podStarts:  podStartsQuery,
 		phases:     `count by (cluster) (last_over_time(kube_pod_status_phase{phase=~"Running|Failed|Succeeded"}[$window]))`,
 		containers: latest("$container, image_spec, image", "kube_pod_container_info"),
-		// Without the series of its kind, the value of an init container is 0.
+		// If kube_pod_init_container_info is missing, an init container is found by its requests, and has the value 0.
 		inits: latest("$container, restart_policy", "kube_pod_init_container_info") +
 			" or on ($container) 0 * max by ($container) (last_over_time(kube_pod_init_container_resource_requests[$window]))",
 		requests:         withInit(latest("$container, resource", `kube_pod_container_resource_requests{resource=~"cpu|memory"}`)),
@@ -116,8 +121,10 @@ func (f *fleet) queries() map[string]string {
 		deploymentOwners: "max by (cluster, namespace, deployment, owner_name) (" + declared("kube_deployment_owner") + ")",
 		burstablePods:    latest("$pod", `kube_pod_status_qos_class{qos_class="Burstable"}`) + " == 1",
 		claims:           `max by ($pod) (last_over_time(kube_pod_spec_volumes_persistentvolumeclaims_info[$window]))`,
+		// The namespaces that have volumes, in clusters that lack the series which says which pod mounts them.
 		hiddenClaims: fmt.Sprintf("count by (cluster, namespace) (%s or %s) unless on (cluster) %s", inWindow("kube_persistentvolumeclaim_info"),
 			inWindow("kubelet_volume_stats_capacity_bytes"), inWindow(missingClaims.name)),
+		// Init containers that have not completed, and were OOM-killed or have crashed repeatedly.
 		failingInits: fmt.Sprintf(`max by ($container, reason) ((%s == 1 or %s == 1 or (%s == 1 and on ($container) %s >= %d)) unless on ($container) %s == 1)`,
 			current(`kube_pod_init_container_status_terminated_reason{reason="OOMKilled"}`),
 			current(`kube_pod_init_container_status_last_terminated_reason{reason="OOMKilled"}`),
@@ -138,8 +145,9 @@ func killedContainersQuery(scrape scrapeInterval) string {
 	return "max by ($container) (" + withInit(scrape.current(`kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}`)) + ") == 1"
 }
 
-// evictablePodsQuery returns the pods that a node autoscaler may evict, with its name in the label evictor. It follows kube.EvictorOf and
-// kube.ForbiddenEvictors, as far as kube-state-metrics exports those labels and annotations.
+// evictablePodsQuery returns the pods that a node autoscaler may evict, with the autoscaler's name in the label evictor. Those are the pods
+// on a node of Karpenter, or on a node that the Cluster Autoscaler has marked as unneeded, unless an annotation protects them.
+// kube.EvictorOf and kube.ForbiddenEvictors apply the same rules to objects from the API server.
 func evictablePodsQuery(scrape scrapeInterval) string {
 	const doNotDisrupt = `{annotation_karpenter_sh_do_not_disrupt="true"}`
 	podsOn := func(evictor, nodes, protection string) string {
@@ -203,29 +211,29 @@ func containerOf(m prommodel.Metric) containerID {
 	return containerID{podOf(m), string(m["container"])}
 }
 
-// fleet is the workloads that existed between two times, as they were at the end. Once a fleet has become the catalog's present one,
-// several readers share it, and it does not change any more.
+// fleet is the workloads that existed between two times, as they were at the end. The newest fleet is kept in the catalog, through which
+// several goroutines share it. It must not change from then on.
 type fleet struct {
 	autoscalersErr error // why the autoscalers are unknown
 
 	from, to    time.Time
-	isHistory   bool
-	scrape      scrapeInterval // of kube-state-metrics
-	clusterName string
-	clusters    map[string]bool // whose kube-state-metrics answers
-	limitsKnown map[string]bool // clusters that have the series of both requests and limits
-	hasLabels   map[string]bool // clusters in which any workload has a label
-	exported    map[exportedLabel]bool
+	isHistory   bool                   // the span begins at least historyAfter ago
+	scrape      scrapeInterval         // of kube-state-metrics
+	clusterName string                 // for series without the label cluster
+	clusters    map[string]bool        // whose kube-state-metrics answers
+	limitsKnown map[string]bool        // clusters that have the series of both requests and limits
+	hasLabels   map[string]bool        // clusters in which any workload has a label
+	exported    map[exportedLabel]bool // the labels of workloads that kube-state-metrics is seen to export
 	workloads   map[kube.Ref]*workload
 	pods        map[podID]*pod
 	measured    map[containerID]bool // by cAdvisor
 	unownedJobs []string             // named like the run of a CronJob that is unknown
-	merged      error                // see findMergedClusters
+	merged      error                // set if workloads of several clusters seem to have been taken for one
 
 	// Set by catalog.assign.
 	services    map[string]*service
-	byContainer map[containerID]*service // without services that have a conflict
-	unnamed     []string                 // workloads for which the template fails
+	byContainer map[containerID]*service // without services whose name several workloads have
+	unnamed     []string                 // workloads for which the template of --service-name fails
 }
 
 type workload struct {
@@ -235,13 +243,13 @@ type workload struct {
 	oldestPod     time.Time       // when it was created
 	changes       []replicaChange // oldest first; may be empty if the span is short
 	autoscalers   []kube.Autoscaler
-	missing       []missingSeries
-	storedService *model.Service // if its pod is made up from stored sizes, one of those; otherwise nil
+	missing       []missingSeries // the series that Prometheus lacks for it
+	storedService *model.Service  // if its pod is made up from stored sizes, one of those; otherwise nil
 
 	labeled         bool // it has a series of labels
-	declared        bool // it has its declaringSeries
+	declared        bool // kube-state-metrics has a series for the object, such as kube_deployment_spec_replicas
 	isUndeclared    bool // it lacks that series, although others of its kind have it
-	ownsControllers bool // it has a ReplicaSet or a Job, which shows that it exists if its kind is never declared
+	ownsControllers bool // it has a ReplicaSet or a Job, which proves that it exists if its kind has no series
 	hasLivePods     bool
 	exists          bool // it has replicas, or still exists without any
 }
@@ -255,7 +263,7 @@ type pod struct {
 	node                *daemonNode // known only for the pod of a DaemonSet
 	templateHash        string      // known only for the pod of a ReplicaSet
 	images              []string
-	shortages           []kube.Shortage
+	shortages           []kube.Shortage // its OOM kills, with their memory limits
 	containers          map[string]*kube.Container
 	boosted             []string         // the containers that keep the extra CPU for their start, as the kubelet refuses to lower it
 	inits               []kube.Container // those that run once
@@ -264,7 +272,8 @@ type pod struct {
 	earlier             map[string][]kube.Container // of the pods that had its name before, by their UID; known only in history
 }
 
-// readFleet returns the workloads that existed between two times.
+// readFleet returns the workloads that existed between two times. It asks the queries, and then adds the answers in layers: workloads and
+// their pods, containers, facts about pods, replicas, and at last the list of series that are missing.
 func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet, error) {
 	scrape, err := p.kubeState.between(ctx, from, to)
 	if err != nil {
@@ -286,7 +295,8 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 		queries[nodeMemory] = nodeMemoryQuery(f.scrape)
 		queries[besideData] = besideDataQuery(f.scrape)
 	}
-	if len(p.Namespaces) > 0 { // That these have no requests or limits does not mean that the series are missing.
+	// The selected namespaces may simply have no requests or limits. Ask the whole cluster whether the series exist.
+	if len(p.Namespaces) > 0 {
 		queries[anyRequests] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_requests") + ")"
 		queries[anyLimits] = "count by (cluster) (" + f.scrape.current("kube_pod_container_resource_limits") + ")"
 	}
@@ -320,6 +330,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.markInitContainers(answers[inits])
 	f.addFacts(answers)
 	f.addAnnotations(answers[annotatedObjects], p.Metadata)
+	// A boost is extra CPU that a container gets for its start. It must not be taken for the container's size.
 	f.markBoosts(answers[startingPods], p.catalog.getPresent())
 	f.hideKeptBoosts(answers[keptBoosts])
 	f.merged = f.findMergedClusters(answers[duplicates])
@@ -340,8 +351,8 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	return f, nil
 }
 
-// window returns how far back from f.to the queries look for pods. That is more than the span, because a pause between two runs of a job is
-// recognized up to minSleep late, and may have begun that much earlier.
+// window returns how far back from f.to the queries look for pods. That is more than the span. A pause between two runs of a job is
+// recorded only once it has lasted for minSleep, so the pod that ran before the pause must still be found then.
 func (f *fleet) window() time.Duration {
 	return f.to.Sub(f.from) + max(f.scrape.lookback(), 2*minSleep)
 }
@@ -400,6 +411,8 @@ func (p *pod) containerList() (containers []kube.Container) {
 	return containers
 }
 
+// addContainers gives the pods their containers, with requests and limits. described has the programs that Tidemark knows (engines), such
+// as Redis, which it recognizes by the image.
 func (f *fleet) addContainers(answers map[string]prommodel.Matrix, described engines.Set) {
 	f.eachPod(answers[containers], func(p *pod, series *prommodel.SampleStream) {
 		p.listed = true
@@ -444,6 +457,7 @@ func setAmount(series *prommodel.SampleStream, millicores, bytes *int64) {
 	}
 }
 
+// addUsage records which containers cAdvisor measures, and their memory usage.
 func (f *fleet) addUsage(memory prommodel.Matrix) {
 	f.measured = make(map[containerID]bool, len(memory))
 	for _, series := range memory {
@@ -453,7 +467,8 @@ func (f *fleet) addUsage(memory prommodel.Matrix) {
 		if p == nil {
 			continue
 		}
-		// cAdvisor also measures debug containers, so the pod's own list is better.
+		// cAdvisor also measures debug containers. So a container that only cAdvisor shows is added only if kube-state-metrics does not
+		// list the pod's containers.
 		if !p.listed || p.containers[id.name] != nil {
 			p.container(series).MemoryUsage = int64(last(series))
 		}
@@ -476,7 +491,8 @@ func (f *fleet) markInitContainers(matrix prommodel.Matrix) {
 // an OOM kill, or an init container that keeps them from starting.
 func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	f.eachPod(answers[claims], func(p *pod, _ *prommodel.SampleStream) { p.facts.Stateful = true })
-	// kube-state-metrics has only the name of a class. Those that Kubernetes brings along are known to be high.
+	// kube-state-metrics has only the name of a priority class, so the priority is unknown. The query leaves out the classes system-*,
+	// which are known to be high.
 	f.eachPod(answers[priorityClasses], func(p *pod, _ *prommodel.SampleStream) { p.facts.Priority = labelname.UnknownPriority })
 	f.eachPod(answers[evictablePods], func(p *pod, series *prommodel.SampleStream) {
 		p.facts.EvictableBy = string(series.Metric["evictor"])
@@ -510,7 +526,9 @@ func (f *fleet) addFacts(answers map[string]prommodel.Matrix) {
 	})
 }
 
-// addPods gives a workload its live pods. Without any it gets the last one, whose size, usage and kills still need a service.
+// addPods sets the pods of a workload to its live pods, and decides whether the workload exists. If no pod is live, as between the runs of
+// a CronJob, it takes the newest pod that has ended. Services are derived from pods, and that pod's size, usage and OOM kills still need
+// one.
 func (f *fleet) addPods(w *workload) {
 	var live, ended []kube.Pod
 	for _, id := range w.pods {
@@ -548,8 +566,9 @@ func (f *fleet) killedContainersOf(id podID) (killed []kube.KilledContainer) {
 	return killed
 }
 
-// markOwnersLimits sets AtOwnersLimit for the containers that have just been OOM-killed, if all recent scrapes show the same limit. No
-// resize is known then, so the limit is taken to be the one that the workload's owner has set.
+// markOwnersLimits sets AtOwnersLimit for the containers that have just been OOM-killed, if all recent scrapes show the same limit. Nothing
+// then suggests that Tidemark has resized the container, so the limit is taken to be the one that the people who own the workload have set.
+// signals has the new OOM kills and evictions, and the timeline of a kill has the scrapes around it.
 func (f *fleet) markOwnersLimits(signals []signal) {
 	unchanged := map[containerID]bool{}
 	for _, signal := range signals {

@@ -18,11 +18,16 @@ import (
 
 // This file reads the usage that is older than historyAfter, at the first start or after an outage. Single samples would be too many, so it
 // asks for slots: one value of each metric for ten minutes. The variable use holds the answers of the queries, by name.
+//
+// A fleet is a snapshot of the workloads and pods in a span of time, which maps each container to its service (the same container in all
+// pods of a workload). In the queries, $container and $pod stand for the labels that identify one, $real leaves out a pod's own cgroup and
+// sandbox, $window is how far back a value looks, and $age is that in seconds.
 
 // throttledPeriods is the answer with the throttled periods in a second, from which addThrottling computes the throttled time.
 const throttledPeriods = "throttled periods"
 
-// readHistory reads the usage of whole slots.
+// readHistory reads the usage of whole slots. It then moves the reader's position past them, and past the following slots that are stored
+// already.
 func (r *usageReader) readHistory(ctx context.Context, from, to time.Time) error {
 	use, err := r.askForSlots(ctx, from, to)
 	if err != nil {
@@ -39,9 +44,11 @@ func (r *usageReader) readHistory(ctx context.Context, from, to time.Time) error
 	return nil
 }
 
-// askForSlots returns the same answers as usageQueries would with steps of ten minutes. Each value is that of the ten minutes before it.
-// Those queries are costly, because they have fallbacks for missing series. So it first asks simpler queries, and uses the fallbacks only
-// for the pods that those leave without a value.
+// askForSlots returns the usage of each container in steps of ten minutes. Each value is that of the ten minutes before it.
+//
+// The complete queries (usageQueries) are costly, because they have fallbacks for missing series. So it first asks simpler queries, and
+// uses the fallbacks only for the pods that are left without a value. The queries about the start of containers are asked only for the pods
+// in which one has started.
 func (r *usageReader) askForSlots(ctx context.Context, from, to time.Time) (map[string]prommodel.Matrix, error) {
 	scrape, err := r.cadvisor.between(ctx, from, to)
 	if err != nil {
@@ -53,6 +60,8 @@ func (r *usageReader) askForSlots(ctx context.Context, from, to time.Time) (map[
 	usual, ofStarts := cpuHistoryQueries(scrape)
 	maps.Copy(usual, usualMemoryQueries(scrape, span.Step))
 	usual[throttledPeriods] = "max by ($container) (rate(container_cpu_cfs_throttled_periods_total{$real}[$window]))"
+	// Unknown throttling is normally reported by a label of the service. If another source writes a service's labels, this source has to
+	// report it by samples, and needs this query.
 	if r.catalog.anyStored(r.catalog.isForeign) {
 		usual[unknownThrottling] = complete[unknownThrottling]
 	}
@@ -130,6 +139,7 @@ func withSeries(matrix, better prommodel.Matrix) prommodel.Matrix {
 	return slices.Collect(maps.Values(byContainer))
 }
 
+// saveSlots turns the answers into slots of services, and stores them with the crashes of the same span.
 func (r *usageReader) saveSlots(ctx context.Context, use map[string]prommodel.Matrix, from, to time.Time) error {
 	f, err := r.fleetOf(ctx, from, to)
 	if err != nil {
@@ -143,8 +153,10 @@ func (r *usageReader) saveSlots(ctx context.Context, use map[string]prommodel.Ma
 	if err != nil {
 		return err
 	}
+	// The gaps are samples which say that the throttling or the shared memory of a service is unknown.
 	gaps, gapsStored := r.gaps(f, use, to)
-	if err := r.saveSamples(ctx, append(crashes, gaps...)); err != nil { // before the usage, which marks this time as read
+	// The samples are stored first. After a restart, the source does not read a span again whose usage is stored.
+	if err := r.saveSamples(ctx, append(crashes, gaps...)); err != nil {
 		return err
 	}
 	gapsStored()
@@ -182,7 +194,9 @@ func (f *fleet) addThrottling(use map[string]prommodel.Matrix, periods prommodel
 			throttled = append(throttled, never)
 		}
 	}
-	for _, series := range use[throttledPeriods] { // These come last, so they count if only the series of the limit is missing.
+	// A container may seem to have no limit only because that series is missing. Its measured throttling is appended last, and so replaces
+	// the zeros from above.
+	for _, series := range use[throttledPeriods] {
 		length := cmp.Or(lengths[containerOf(series.Metric)], kube.DefaultCPUPeriod.Seconds())
 		for i, point := range series.Values {
 			series.Values[i].Value = prommodel.SampleValue(recommender.SlotLength.Seconds() * min(float64(point.Value)*length, 1))

@@ -10,8 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// Past usage says little without the replicas and the sizes of its time. So the source's first run also imports those for every service,
-// just as tidemark scan does. If the Kubernetes source reports a service, the imported sizes end where that source's sizes begin.
+// Past usage says little without the replicas and the sizes (requests and limits) of its time. So the first run of this source also imports
+// those from Prometheus for every service (one container of a workload), just as `tidemark scan` does.
+//
+// A second source, the Kubernetes source, watches the API server and knows only the present. If it reports a service, the imported sizes
+// end where that source's sizes begin.
 
 const (
 	// servicesForImport is how many services the source samples to find out when the stored sizes begin.
@@ -29,6 +32,7 @@ func (r *stateReader) isImporting() bool { return !r.importUntil.IsZero() }
 // reach back to begin.
 func (r *stateReader) beginImportIfNeeded(ctx context.Context, begin time.Time) error {
 	isEmpty := !r.catalog.anyStored(func(s model.Service) bool { return s.Name != "" })
+	// isOwn matches the sizes that this source has stored.
 	isOnlyWatched := r.catalog.anyStored(isFromKubernetesSource) && !r.catalog.anyStored(r.catalog.isOwn)
 	if !isEmpty && !isOnlyWatched {
 		return nil
@@ -39,6 +43,7 @@ func (r *stateReader) beginImportIfNeeded(ctx context.Context, begin time.Time) 
 			stored = append(stored, s)
 		}
 	}
+	// Sample the services with the oldest pods, as their stored sizes are the most likely to reach back far.
 	slices.SortFunc(stored, func(a, b *service) int {
 		return cmp.Or(a.workload.oldestPod.Compare(b.workload.oldestPod), cmp.Compare(a.Name, b.Name))
 	})
@@ -56,8 +61,8 @@ func (r *stateReader) beginImportIfNeeded(ctx context.Context, begin time.Time) 
 	return err
 }
 
-// endImport ends an import, and stores the past sizes of the services that another source reports. The pending sizes of this source's own
-// services are left to flush.
+// endImport ends an import, and stores pendingPast, the past sizes of the services that another source reports. The sizes of this source's
+// own services stay in pendingSizes, which the caller stores next.
 func (r *stateReader) endImport(ctx context.Context) error {
 	if !r.isImporting() {
 		return nil
@@ -77,7 +82,9 @@ func (r *stateReader) endImport(ctx context.Context) error {
 		return !stored.Exists() || !isFromKubernetesSource(stored) || !model.SameWorkload(stored.Workload, row.Workload)
 	})
 	r.unannounced = oldestOfEach(slices.Concat(r.pendingPast, r.pendingSizes))
-	r.isAnnounced = r.usageEnd.Load() != nil // The server evaluates a service that gets sizes.
+	// Storing sizes makes the server evaluate their services. If the usage has been read by now (usageEnd is set), that is already the
+	// first of the two evaluations of announceImport.
+	r.isAnnounced = r.usageEnd.Load() != nil
 	if len(r.pendingPast) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, maxHistoryWait)
 		defer cancel()
@@ -91,7 +98,7 @@ func (r *stateReader) endImport(ctx context.Context) error {
 }
 
 // announceImport has the server evaluate the imported services twice: when their usage has been read, and again after sampleDelay. The last
-// minutes of usage are written as samples, and count only then.
+// minutes of usage are written as raw samples, which an evaluation sees only after that delay.
 func (r *stateReader) announceImport(ctx context.Context) error {
 	usageEnd := r.usageEnd.Load()
 	if len(r.unannounced) == 0 || usageEnd == nil {

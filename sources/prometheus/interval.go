@@ -31,7 +31,7 @@ type scrapeInterval time.Duration
 
 func (i scrapeInterval) isSlow() bool { return time.Duration(i) >= slowScrapeInterval }
 
-// lastScrape returns a window that has a sample of each series that still exists.
+// lastScrape returns a window that has a sample of each series that still exists: one interval, and a margin for a late scrape.
 func (i scrapeInterval) lastScrape() time.Duration {
 	return time.Duration(i) + max(time.Duration(i)/2, time.Minute)
 }
@@ -39,8 +39,8 @@ func (i scrapeInterval) lastScrape() time.Duration {
 // lookback returns a window that has a few samples of each series.
 func (i scrapeInterval) lookback() time.Duration { return max(minLookback, 3*time.Duration(i)) }
 
-// inHistory returns the interval to use in queries about past pods. It is 0 if a few scrapes fit into minLookback. The queries then leave
-// out the fallback of currentAt, which would triple their cost.
+// inHistory returns the interval to use in queries about past pods. If three scrapes fit into minLookback (five minutes), it returns 0,
+// which does not count as slow. currentAt then leaves out its fallback, which would triple the cost of the queries.
 func (i scrapeInterval) inHistory() scrapeInterval {
 	if i.lookback() == minLookback {
 		return 0
@@ -53,7 +53,7 @@ func (i scrapeInterval) current(series string) string { return i.currentAt(serie
 
 // currentAt is like current, with an offset modifier. A plain selector is best, because only that drops a deleted object at once. But with
 // slow scrapes, the last one may be older than Prometheus' lookback, so that a plain selector finds nothing. The query then falls back to
-// the last scrape, for each kube-state-metrics of which Prometheus shows no pod.
+// the last scrape, but only for the instances of kube-state-metrics for which a plain selector finds no pod at all.
 func (i scrapeInterval) currentAt(series, offset string) string {
 	if !i.isSlow() {
 		return series + offset
@@ -74,7 +74,8 @@ type intervalMeter struct {
 	expires  time.Time
 }
 
-// between returns the longest interval between two times.
+// between returns the longest interval between two times. For a recent span it uses the remembered interval, and for an older one it
+// measures.
 func (m *intervalMeter) between(ctx context.Context, from, to time.Time) (scrapeInterval, error) {
 	if time.Since(from) >= historyAfter {
 		return m.measure(ctx, from, to)
@@ -111,7 +112,8 @@ func (m *intervalMeter) last() scrapeInterval {
 	return m.interval
 }
 
-// measureCadvisor divides the last increase of each CPU counter by its rate, which leaves the time between two samples.
+// measureCadvisor divides the last increase of each CPU counter by its rate, which leaves the time between two samples. It returns the
+// longest result of five or more points in time. In the query, $real leaves out the cgroups and sandboxes of pods.
 func (p *Prometheus) measureCadvisor(ctx context.Context, from, to time.Time) (scrapeInterval, error) {
 	const name = "the scrape interval of cAdvisor"
 	const query = `max(idelta(container_cpu_usage_seconds_total{$real}[$window]) / (irate(container_cpu_usage_seconds_total{$real}[$window]) > 0))`
@@ -137,6 +139,7 @@ func (p *Prometheus) measureCadvisor(ctx context.Context, from, to time.Time) (s
 func (p *Prometheus) measureState(ctx context.Context, from, to time.Time) (scrapeInterval, error) {
 	const name, outages = "the scrape interval of kube-state-metrics", 2
 	window := max(to.Sub(from), 2*maxScrapeInterval)
+	// Of each instance, find the pod with the most samples.
 	oldest, err := p.askOne(ctx, name, `topk by (cluster, job, instance) (1, count_over_time(kube_pod_owner[$window]))`, to, window)
 	if err != nil || len(oldest) == 0 {
 		return 0, err

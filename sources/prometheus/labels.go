@@ -13,8 +13,11 @@ import (
 
 // This file finds the labels of workloads, by which policies select services. kube-state-metrics exports only the labels that are in its
 // --metric-labels-allowlist. So a label that Prometheus does not show may still be on the workload.
+//
+// A service is one container of a workload, and is stored with the workload's labels. A fleet is a snapshot of all workloads.
 
-// notExported is this source's value of model.LabelsMissing.
+// notExported is this source's value of the label model.LabelsMissing. That label tells the server that a service's labels may be
+// incomplete, so that it does not scale the service down under the wrong policy.
 const notExported = "not-in-kube-state-metrics-allowlist"
 
 // exportedLabel is a label that is in the allowlist of kube-state-metrics, as some workload has shown.
@@ -26,7 +29,8 @@ type Metadata struct {
 	Labels, Annotations   map[string]string
 }
 
-// onlyCluster returns the cluster that Metadata is about. Of several in one Prometheus, nothing tells which one that is.
+// onlyCluster returns the fleet's cluster if there is exactly one. Metadata does not name its cluster, so it cannot be used if one
+// Prometheus has several.
 func (f *fleet) onlyCluster() (string, bool) {
 	if names := slices.Collect(maps.Keys(f.clusters)); len(names) == 1 {
 		return names[0], true
@@ -34,6 +38,8 @@ func (f *fleet) onlyCluster() (string, bool) {
 	return "", false
 }
 
+// addLabels gives the workloads their labels: first the known ones from the API server, and then those in series such as
+// kube_deployment_labels. It records the workloads for which labels could be exported but are not.
 func (f *fleet) addLabels(matrix prommodel.Matrix, known []Metadata) {
 	f.exported, f.hasLabels = map[exportedLabel]bool{}, map[string]bool{}
 	if cluster, ok := f.onlyCluster(); ok {
@@ -50,7 +56,7 @@ func (f *fleet) addLabels(matrix prommodel.Matrix, known []Metadata) {
 		}
 		w.labeled = true
 		for name, value := range labelsWithPrefix(series.Metric, "label_") {
-			name = labelname.Restore(name)
+			name = labelname.Restore(name) // Prometheus has replaced characters such as dots and slashes by underscores.
 			w.Labels[name] = value
 			f.exported[exportedLabel{w.Cluster, w.Kind, name}], f.hasLabels[w.Cluster] = true, true
 		}
@@ -71,10 +77,12 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[
 		labels[model.LabelsMissing] = notExported
 	}
 	if stored.Workload != nil && !model.SameWorkload(stored.Workload, w.ToAPI("")) {
-		stored.Labels = nil
+		stored.Labels = nil // They are those of another workload, which had the service's name before.
 	}
+	// If this source has stored the labels and none was missing, Prometheus has shown each of them before.
 	wereAllExported := c.isOwn(stored) && stored.Labels[model.LabelsMissing] == ""
 	for name, value := range stored.Labels {
+		// The source computes these labels itself each time, so their stored values are not kept.
 		isOfSource := name == model.LabelsMissing || labelname.IsDerived(name)
 		if _, ok := labels[name]; ok || isOfSource {
 			continue
@@ -84,6 +92,7 @@ func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[
 			labels[name], labels[model.LabelsMissing] = value, notExported
 		}
 	}
+	// kube-state-metrics exports no labels for a custom resource such as OpenKruise's StatefulSet.
 	if f.isCustomWithBuiltInKind(w) {
 		labels[model.LabelsMissing] = model.LabelsOfCustomResource
 	}

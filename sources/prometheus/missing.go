@@ -22,10 +22,14 @@ import (
 // or for the absence of OOM kills. So this file finds the series that each service lacks, and warns of them in the status. Where a
 // scale-down would be unsafe, it also holds the resource: it gives the service a label, for which the recommender does not scale that
 // resource down.
+//
+// A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. In the queries, $container and $pod stand
+// for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, $window is how far back a value looks, and $age is
+// that in seconds.
 
 // missingSeries is a series that Prometheus should have for a service, and what follows from its absence.
 type missingSeries struct {
-	name, cost            string
+	name, cost            string // cost is the consequence, as the warning words it
 	holdsCPU, holdsMemory bool   // the resource is not scaled down
 	label                 string // a label for the service, if the recommender has to decide what follows
 }
@@ -59,6 +63,7 @@ var (
 	}
 )
 
+// missingAutoscalerTarget is for a HorizontalPodAutoscaler whose workload is unknown. It holds the resources by which that scales.
 func missingAutoscalerTarget(a *autoscaler) missingSeries {
 	return missingSeries{
 		name: missingAutoscalerInfo.name, cost: "an autoscaler may belong to any workload of its namespace",
@@ -97,12 +102,14 @@ func (f *fleet) findMissing(answers map[string]prommodel.Matrix) {
 		hasRequests[f.clusterOf(series.Metric)] = true
 		requested[amount{containerOf(series.Metric), series.Metric["resource"]}] = true
 	}
-	for _, series := range answers[limits] { // Kubernetes gives a request to whatever has a limit
+	// Kubernetes gives a request to whatever has a limit, so a limit without a request shows that the series of the request is missing.
+	for _, series := range answers[limits] {
 		if !requested[amount{containerOf(series.Metric), series.Metric["resource"]}] {
 			lacksRequest[podOf(series.Metric)] = true
 		}
 	}
 	for _, series := range answers[inits] {
+		// The query gives 0 to an init container that has requests but no kube_pod_init_container_info.
 		if last(series) == 0 {
 			lacksInitInfo[podOf(series.Metric)] = true
 		}
@@ -112,11 +119,12 @@ func (f *fleet) findMissing(answers map[string]prommodel.Matrix) {
 		hidesClaims[f.ref(series.Metric, "", "")] = true
 	}
 	for _, w := range f.workloads {
+		// Unknown volumes matter only for a workload that is not already known to have data.
 		isStateful := w.Kind == "StatefulSet" || w.allPods(func(id podID) bool { return f.pods[id].facts.Stateful })
 		if !isStateful && hidesClaims[kube.Ref{Cluster: w.Cluster, Namespace: w.Namespace}] {
 			w.lacks(missingClaims)
 		}
-		if !hasRequests[w.Cluster] && len(w.pods) > 0 || w.allPods(func(id podID) bool { return lacksRequest[id] }) {
+		if (!hasRequests[w.Cluster] && len(w.pods) > 0) || w.allPods(func(id podID) bool { return lacksRequest[id] }) {
 			w.lacks(missingRequests)
 		}
 		if w.allPods(func(id podID) bool { return lacksInitInfo[id] }) {
@@ -142,13 +150,14 @@ const unknownThrottling = "throttling is unknown"
 // in a healthy cluster, such as the limit of a container that has none, is not missing.
 type seriesCheck struct {
 	missingSeries
-	lacking string // a query for containers or pods
+	lacking string // a query for the containers or pods that lack the series
 	// having is a query for the containers that have the series. It is set only if the absence may have hidden an OOM kill. The hold then
 	// stays after the pod is gone, until the service has the series, or the kill would be older than recommender.Window.
 	having     string
 	hidesLimit bool // without the series, the limits of the service are unknown
 }
 
+// seriesChecks returns all checks. state is the scrape interval of kube-state-metrics.
 func seriesChecks(state scrapeInterval) []seriesCheck {
 	measured := func(name string) string { return lastInWindow(name + "{$real}") }
 	pressure := func(of string) string {
@@ -167,7 +176,9 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 		old         = " and on ($pod) (time() - last_over_time(kube_pod_created[$window]) > $age)"
 		// cAdvisor gives a container a new id when it restarts.
 		newID = `count by ($container) (count by ($container, id) (last_over_time(container_memory_working_set_bytes{$real}[$window]))) > 1`
-		// The kubelet forgets some terminations, so an old restart shows only that the whole cluster lacks the reason.
+		// restarted finds the containers that should have a reason for their last termination. The kubelet forgets some terminations, so an
+		// old restart counts only if the whole cluster lacks the reason. The other cases are a restart within the window, a time of
+		// termination, and a new id in an old pod that has no restart counter.
 		restarted = fmt.Sprintf("((%s > 0) unless on (cluster) %s) or (max by ($container) (%s) > 0) or %s or ((%s)%s unless %s)",
 			restarts, reason, restartsWithin("$window"), timestamp, newID, old, restarts)
 		running = fmt.Sprintf("max by ($pod) (%s == 1%s unless on ($pod) %s == 0)",
@@ -212,6 +223,7 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 				name: "container_pressure_{memory,io}_waiting_seconds_total", label: labelname.PressureDataMissing,
 				cost: "thrashing goes unseen; " + kube.PressureRemedy,
 			},
+			// The series count as missing too if all pressure counters of a node are 0, since the node then does not measure pressure.
 			lacking: fmt.Sprintf("%s unless (%s and max by ($container) (%s and on (cluster, instance) (%s > 0 or %s > 0 or %[3]s > 0)))", memory,
 				measured("container_pressure_memory_waiting_seconds_total"), pressure("io"), pressure("cpu"), pressure("memory")),
 		},
@@ -285,18 +297,20 @@ func onNodesWithSwap() string {
 type seriesChecker struct {
 	*Prometheus
 	checks   []seriesCheck
-	answers  map[string][]containerID // by query, of those that the last check has run
+	answers  map[string][]containerID // the containers that the last check has found, by the text of the query
 	checked  time.Time
 	known    map[kube.Ref]bool  // the workloads whose history has been through all checks
-	lastSeen map[hold]time.Time // of the holds that outlast a pod
-	warned   []string           // subjects
+	lastSeen map[hold]time.Time // when the series was last found missing, for the holds that outlast a pod
+	warned   []string           // the keys of the warnings in the status, to clear those that have ended
 }
 
+// hold identifies the reason why a service is not scaled down: the service, and the name of the series that it lacks.
 type hold struct{ service, series string }
 
 // check runs the checks for the span of a fleet, unless it has just done so. If they fail, the previous answers stay.
 func (c *seriesChecker) check(ctx context.Context, f *fleet) error {
-	if len(f.pods) == 0 || !f.isHistory && c.answers != nil && f.to.Sub(c.checked) < 2*c.Interval {
+	hasJustChecked := !f.isHistory && c.answers != nil && f.to.Sub(c.checked) < 2*c.Interval
+	if len(f.pods) == 0 || hasJustChecked {
 		return nil
 	}
 	c.checked = f.to
@@ -347,6 +361,8 @@ func (f *fleet) hasRun(w *workload) bool {
 
 // hold finds the series that each service of a fleet lacks, and gives the service the labels that stop a scale-down. A stored hold stays
 // until a check has shown that the series is there.
+//
+// Each case of the switch either goes on to the next service, which means no hold, or falls out of the switch to set the hold.
 func (c *seriesChecker) hold(f *fleet) {
 	for _, s := range f.services {
 		s.missing = slices.Clone(s.workload.missing)
@@ -357,17 +373,18 @@ func (c *seriesChecker) hold(f *fleet) {
 		_, hasRun := c.answers[check.lacking]
 		for name, s := range f.services {
 			stored, key := c.catalog.size(name), hold{name, check.name}
-			isHeld := check.holdsCPU && stored.Labels[labelname.CPUDataMissing] == check.name ||
-				check.holdsMemory && stored.Labels[labelname.MemoryDataMissing] == check.name || stored.Labels[check.label] == check.name
+			isCPUHeld := check.holdsCPU && stored.Labels[labelname.CPUDataMissing] == check.name
+			isMemoryHeld := check.holdsMemory && stored.Labels[labelname.MemoryDataMissing] == check.name
+			isHeld := isCPUHeld || isMemoryHeld || stored.Labels[check.label] == check.name
 			switch {
 			case check.cost == unknownThrottling && s.Labels[labelname.SlowCPUResize] == labelname.PinnedCores: // never throttled
 				continue
-			case lacking[name] && check.having != "":
+			case lacking[name] && check.having != "": // The series is missing now, and may hide an OOM kill.
 				c.lastSeen[key] = f.to
-			case lacking[name]:
-			case !isHeld || having[name]:
+			case lacking[name]: // The series is missing now.
+			case !isHeld || having[name]: // No hold is stored, or the series is back.
 				continue
-			case check.having != "":
+			case check.having != "": // The stored hold stays for as long as a hidden OOM kill would count.
 				if c.lastSeen[key].IsZero() { // the source has restarted
 					c.lastSeen[key] = stored.Time
 				}
@@ -421,14 +438,14 @@ func (c *seriesChecker) warn(f *fleet) {
 	affected := map[missingSeries][]string{}
 	for name, s := range f.services {
 		for _, series := range s.missing {
-			// If another source reports a service, the labels, sizes and kills are that source's. Only the series of cAdvisor that hold
-			// nothing are worth a warning then.
+			// If another source reports a service, such as the one that watches the Kubernetes API, the labels, sizes and kills are that
+			// source's. Only the series of cAdvisor that stop no scale-down are worth a warning then.
 			if s.workload.exists && (!s.hasOtherSource || strings.HasPrefix(series.name, "container_") && !series.holdsCPU && !series.holdsMemory) {
 				affected[series] = append(affected[series], name)
 			}
 		}
 	}
-	delete(affected, mergedClusters)
+	delete(affected, mergedClusters) // Clusters that cannot be told apart are reported as a problem below.
 	if c.NeedsNoLabels {
 		delete(affected, missingLabels)
 	}

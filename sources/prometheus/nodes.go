@@ -17,6 +17,9 @@ import (
 
 // This file reads the nodes and their pods, from which Tidemark estimates how many nodes the recommended sizes would save. A note here is a
 // sentence for the reader of that estimate, about something that Prometheus does not show.
+//
+// A fleet is a snapshot of all workloads and pods. A node is pinned if a node autoscaler cannot remove it, because of an annotation or one
+// of its pods.
 
 // The answers to nodeQueries.
 const (
@@ -31,7 +34,8 @@ const (
 	runningPods     = "pods that kubelets run"
 )
 
-// nodeQueries returns the queries about nodes. They aggregate, so that it does not matter how many copies of a series there are.
+// nodeQueries returns the queries about nodes. They aggregate, so that it does not matter how many copies of a series there are. The filter
+// `> 0 < Inf` drops values that cannot be used, including NaN.
 func nodeQueries(scrape scrapeInterval) map[string]string {
 	byNode := func(labels, series string) string {
 		return fmt.Sprintf("max by (cluster, node, exported_node, %s) (%s)", labels, scrape.current(series))
@@ -55,9 +59,9 @@ type nodeID struct{ cluster, name string }
 // seenNode collects the series of a node.
 type seenNode struct {
 	nodepool.Node
-	traits nodepool.Traits
+	traits nodepool.Traits    // labels, taints and the like, from which its pool is derived
 	other  map[string]float64 // what is allocatable besides CPU, memory and pods
-	prices model.Matrix
+	prices model.Matrix       // its series of OpenCost's node_total_hourly_cost
 }
 
 // nodeSet is the nodes of all clusters.
@@ -73,8 +77,8 @@ func (p *Prometheus) ReadNodes(ctx context.Context) (clusters []*tidemarkv1.Writ
 	return poolapi.EncodeClusters(nodes), byCluster.Sentences(), err
 }
 
-// readNodes returns the nodes at the end of a fleet's span. catalog.assign must have been called for the fleet. The nodes have the pods of
-// all namespaces, since those take capacity whether Tidemark sizes them or not.
+// readNodes returns the nodes at the end of a fleet's span. The fleet's containers must have been mapped to services (catalog.assign). The
+// nodes have the pods of all namespaces, since those take capacity whether Tidemark sizes them or not.
 func (p *Prometheus) readNodes(ctx context.Context, f *fleet) (nodes []nodepool.Node, notes nodepool.Notes, err error) {
 	ofNodes, err := p.askAllNamespaces(ctx, nodeQueries(f.scrape), at(f.to), f.scrape.lookback())
 	if err != nil {
@@ -91,6 +95,7 @@ func (p *Prometheus) readNodes(ctx context.Context, f *fleet) (nodes []nodepool.
 	placed := newPlacement(f, ofPods)
 	for _, pod := range placed.sorted() {
 		if node := set.nodes[pod.node]; node != nil {
+			// The share of the node that the pod takes by volumes and by resources other than CPU and memory.
 			pod.OtherPermille = nodepool.OtherPermille(pod.volumes, pod.other, node.other)
 			node.Pods = append(node.Pods, pod.Pod)
 		}
@@ -99,6 +104,7 @@ func (p *Prometheus) readNodes(ctx context.Context, f *fleet) (nodes []nodepool.
 	set.choosePrices()
 	set.noteSystemPods()
 	nodes = set.recognise(p.PoolLabel, placed.clustersWithRequests)
+	// Prometheus shows neither anti-affinity nor topology spread constraints, so they are guessed from where the pods run today.
 	nodepool.GuessApart(nodes)
 	nodepool.GuessSpread(nodes)
 	set.leaveOutPartlySeen(nodes, ofNodes[runningPods])
@@ -135,7 +141,7 @@ func newNodeSet(f *fleet, answers map[string]model.Matrix, known []Metadata) *no
 		}
 	})
 	s.each(answers[nodeProviders], func(n *seenNode, series *model.SampleStream) {
-		n.traits.ProviderID = max(n.traits.ProviderID, string(series.Metric["provider_id"]))
+		n.traits.ProviderID = max(n.traits.ProviderID, string(series.Metric["provider_id"])) // the same in any order of series
 	})
 	s.each(answers[nodeRoles], func(n *seenNode, series *model.SampleStream) {
 		n.traits.Labels["node-role.kubernetes.io/"+string(series.Metric["role"])] = ""
@@ -184,6 +190,8 @@ func (s *nodeSet) each(matrix model.Matrix, visit func(*seenNode, *model.SampleS
 	}
 }
 
+// addMetadata adds the labels and annotations that were read from the API server. They name no cluster, so they are used only if Prometheus
+// has just one.
 func (s *nodeSet) addMetadata(known []Metadata) {
 	cluster, ok := s.fleet.onlyCluster()
 	if !ok {
@@ -214,7 +222,8 @@ func (s *nodeSet) checkPoolLabel(label string) {
 }
 
 // choosePrices gives each node the lowest of its prices, since a higher one would promise more savings. OpenCost has exported stray series
-// without an instance type, so those count only if there is no other.
+// without an instance type, so those count only if there is no other. It adds a note if the prices of a node differ by more than the factor
+// tolerance.
 func (s *nodeSet) choosePrices() {
 	const tolerance = 1.5 // A new exporter may have a newer spot price than the one that it replaces.
 	byPrice := func(a, b *model.SampleStream) int { return cmp.Compare(last(a), last(b)) }
@@ -238,8 +247,8 @@ func (s *nodeSet) choosePrices() {
 	}
 }
 
-// noteSystemPods counts the pods of kube-system that may keep a node of the Cluster Autoscaler. Prometheus shows neither which pods
-// a budget covers, nor their emptyDir volumes.
+// noteSystemPods adds a note with the number of pods in kube-system that may keep the Cluster Autoscaler from removing their nodes. Whether
+// they do is unknown, as Prometheus shows neither which pods a PodDisruptionBudget covers, nor their emptyDir volumes.
 func (s *nodeSet) noteSystemPods() {
 	counts := map[string]int{}
 	for _, n := range s.nodes {
@@ -257,7 +266,8 @@ func (s *nodeSet) noteSystemPods() {
 	}
 }
 
-// recognise gives each node its pool, and returns them in the order of clusters and names.
+// recognise derives each node's pool, zone and class, and whether it is left out of the estimate. It returns the nodes in the order of
+// clusters and names.
 func (s *nodeSet) recognise(poolLabel string, clustersWithRequests map[string]bool) (nodes []nodepool.Node) {
 	for _, n := range s.nodes {
 		n.Pool, n.Zone, n.Class, n.LeftOut = n.traits.Pool(poolLabel), n.traits.Zone(), n.traits.Class(), n.traits.Exclusion()

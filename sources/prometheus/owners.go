@@ -13,6 +13,9 @@ import (
 
 // This file finds the workloads of a fleet and the pods of each, by following the owners that kube-state-metrics exports: from a pod to its
 // ReplicaSet or Job, and from there to a Deployment or CronJob. Where such a series is missing, it goes by the names.
+//
+// A fleet is a snapshot of all workloads and pods in a span of time. A workload is declared if kube-state-metrics has a series for the
+// object itself, as opposed to naming it only as an owner. w.lacks records a missing series for a warning.
 
 // Kubernetes names a ReplicaSet after its Deployment and a hash, and a Job after its CronJob and the minute of its run.
 var (
@@ -42,6 +45,7 @@ var declaringSeries = map[string]string{
 func (f *fleet) addWorkload(ref kube.Ref) *workload {
 	if f.workloads[ref] == nil {
 		f.workloads[ref] = &workload{Workload: kube.Workload{Ref: ref, Labels: kube.Labels(ref.Kind, nil)}}
+		// Some operators refuse a memory request below the memory that the container's program is configured to use.
 		f.workloads[ref].SettingsInRequest = operator.BuiltInFor(ref.Kind).SettingsInRequest()
 	}
 	return f.workloads[ref]
@@ -67,7 +71,8 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 	for _, series := range answers[jobOwners] {
 		controllers[f.ref(series.Metric, "Job", "job_name")] = f.ownerOf(series.Metric)
 	}
-	for _, ofJobs := range []bool{false, true} { // by then it is known which owners have other pods
+	// The pods of Jobs come second. addPod leaves them out if their owner has other pods, which has to be known by then.
+	for _, ofJobs := range []bool{false, true} {
 		for _, series := range answers[podOwners] {
 			if controller := f.ownerOf(series.Metric); (controller.Kind == "Job") == ofJobs {
 				f.addPod(podOf(series.Metric), controller, controllers)
@@ -81,7 +86,9 @@ func (f *fleet) addWorkloads(answers map[string]model.Matrix) {
 	}
 	for _, series := range answers[presentOwners] {
 		if w := f.workloads[f.ownerOf(series.Metric)]; w != nil {
-			w.ownsControllers = !declaredKinds[clusterKind{w.Cluster, w.Kind}] // or else it has just been deleted
+			// A ReplicaSet or Job proves that its owner exists only if that kind has no series of its own. Otherwise an owner without the
+			// series has just been deleted.
+			w.ownsControllers = !declaredKinds[clusterKind{w.Cluster, w.Kind}]
 		}
 	}
 	for _, w := range f.workloads {
@@ -104,7 +111,8 @@ func (f *fleet) hasOwnSeries(w *workload) bool {
 	return declaringSeries[w.Kind] != "" && !f.isCustomWithBuiltInKind(w)
 }
 
-// addPod gives a pod to its workload, if it has one. controllers has the owners of ReplicaSets and Jobs.
+// addPod adds a pod to its workload, if it has one. controller is the pod's direct owner, and controllers maps each ReplicaSet and Job to
+// its own owner.
 func (f *fleet) addPod(id podID, controller kube.Ref, controllers map[kube.Ref]kube.Ref) {
 	owner, isExported := controllers[controller]
 	if !isExported {
@@ -118,7 +126,8 @@ func (f *fleet) addPod(id podID, controller kube.Ref, controllers map[kube.Ref]k
 		return
 	}
 	w := f.addWorkload(ref)
-	if controller.Kind == "Job" && len(w.pods) > 0 && !w.HasJobs { // such as a database's backup, which is none of its replicas
+	// An operator's resource may own both replicas and Jobs, such as a database and its backup. The pods of the Jobs are no replicas.
+	if controller.Kind == "Job" && len(w.pods) > 0 && !w.HasJobs {
 		return
 	}
 	w.pods, w.HasJobs = append(w.pods, id), controller.Kind == "Job"
@@ -158,7 +167,8 @@ func (f *fleet) ownerByName(controller kube.Ref) kube.Ref {
 }
 
 // findCopies finds the workloads whose template a tool for canary releases copies to another workload, such as from web to web-primary. The
-// copy has an owner and the original has none. Where kube-state-metrics does not export those owners, the names alone decide.
+// copy has an owner and the original has none. Where kube-state-metrics does not export those owners, the names alone decide. owners has
+// the series kube_deployment_owner.
 func (f *fleet) findCopies(owners model.Matrix) {
 	isOwned := map[kube.Ref]bool{}
 	for _, series := range owners {
@@ -168,8 +178,8 @@ func (f *fleet) findCopies(owners model.Matrix) {
 	for ref, candidate := range f.workloads {
 		candidate.IsOwned = isOwned[ref]
 		original, isCopy := ref.Original()
-		owned, isKnown := isOwned[ref]
-		if w := f.workloads[original]; isCopy && w != nil && (owned || !isKnown) && !isOwned[original] {
+		copyHasOwner, isKnown := isOwned[ref]
+		if w := f.workloads[original]; isCopy && w != nil && (copyHasOwner || !isKnown) && !isOwned[original] {
 			w.CopiedTo = ref.Name
 		}
 	}

@@ -16,6 +16,8 @@ import (
 // This file reads the pods on each node for the estimate of saved nodes: what each pod requests, and whether it pins its node. A pod pins
 // its node if a node autoscaler cannot remove the node because of it, such as a pod with a local volume. This is unrelated to a size that a
 // person has pinned.
+//
+// In the queries, $container and $pod stand for the labels that identify one, and `> 0 < Inf` drops values that cannot be used.
 
 // The answers to placementQueries, besides podOwners, requests and claims.
 const (
@@ -61,7 +63,8 @@ func placementQueries(scrape scrapeInterval) map[string]string {
 			current("kube_pod_annotations{"+doNotDisrupt+`!=""}`), current("kube_pod_annotations{"+safeToEvict+`!=""}`)),
 		claims:       "count by ($pod) (max by ($pod, persistentvolumeclaim) (" + mounts + "))",
 		localVolumes: fmt.Sprintf("max by ($pod) (%s and on (cluster, namespace, persistentvolumeclaim) (%s))", mounts, localClaims),
-		// The value is the number of pods. A budget that is only used up, as during a rollout, wants fewer than all of them.
+		// A budget allows no eviction at all if it wants every pod that it covers to be healthy. One that is only used up for now, as
+		// during a rollout, wants fewer. The value is the number of covered pods.
 		strictBudgets: fmt.Sprintf("(%s > 0) <= %s", budget("expected_pods"), budget("desired_healthy")),
 	}
 }
@@ -71,14 +74,14 @@ type placement struct {
 	pods                 map[podID]*placedPod
 	clustersWithRequests map[string]bool
 	hasPinAnnotations    map[string]bool     // by cluster
-	unmatchedBudgets     map[string][]string // by cluster
+	unmatchedBudgets     map[string][]string // by cluster: the budgets that allow no eviction, and whose pods are unknown
 }
 
 type placedPod struct {
 	nodepool.Pod
 	node       nodeID
 	containers map[string]*nodepool.Container
-	volumes    int
+	volumes    int                // the number of its PersistentVolumeClaims
 	other      map[string]float64 // its requests besides CPU and memory
 }
 
@@ -90,6 +93,8 @@ func newPlacement(f *fleet, answers map[string]model.Matrix) *placement {
 	for _, series := range answers[pinAnnotations] {
 		p.hasPinAnnotations[f.clusterOf(series.Metric)] = true
 	}
+	// Prometheus may overwrite the label node with the node on which kube-state-metrics runs, and move the pod's node to exported_node. In
+	// such a cluster, a pod without exported_node has no node yet.
 	isRenamed := map[string]bool{} // by cluster
 	for _, series := range answers[scheduledPods] {
 		if series.Metric["exported_node"] != "" {
@@ -98,9 +103,10 @@ func newPlacement(f *fleet, answers map[string]model.Matrix) *placement {
 	}
 	for _, series := range answers[scheduledPods] {
 		if isRenamed[f.clusterOf(series.Metric)] && series.Metric["exported_node"] == "" {
-			continue // The pod waits for a node, and the label names that of kube-state-metrics.
+			continue // The pod waits for a node.
 		}
 		id := podOf(series.Metric)
+		// A pod without an owner pins its node, as nothing would create it again. setOwner clears that for all other pods.
 		p.pods[id] = &placedPod{
 			Pod:  nodepool.Pod{Namespace: id.namespace, Name: id.name, Pin: nodepool.NoOwner},
 			node: f.nodeOf(series.Metric), containers: map[string]*nodepool.Container{}, other: map[string]float64{},
@@ -147,7 +153,8 @@ func (p *placement) addContainers(f *fleet, answers map[string]model.Matrix) {
 	p.each(answers[podOverheads], func(pod *placedPod, series *model.SampleStream) {
 		setAmount(series, &pod.Overhead.CPUMillis, &pod.Overhead.MemoryBytes)
 	})
-	// This also adds the containers that request nothing today, but would with their recommended sizes.
+	// Give each container the name of its service, under which Tidemark recommends its size. This also adds the containers that request
+	// nothing today, but would with their recommended sizes.
 	for id, s := range f.byContainer {
 		if pod := p.pods[id.pod]; pod != nil && f.pods[id.pod].containers[id.name] != nil {
 			pod.container(id.name).Service = s.Name
@@ -160,7 +167,7 @@ func (p *placement) addContainers(f *fleet, answers map[string]model.Matrix) {
 
 // addBudgets marks the pods that pin their nodes because a PodDisruptionBudget allows no eviction. kube-state-metrics does not export a
 // budget's selector. So a budget is taken to cover the workload that has as many pods as the budget expects, and whose name is the longest
-// part of the budget's name.
+// part of the budget's name. For example, the budget web-api-pdb is tried against the workload web-api before web.
 func (p *placement) addBudgets(f *fleet, budgets model.Matrix) {
 	byName := map[kube.Ref][]*placedPod{}
 	for id, pod := range p.pods {
@@ -169,7 +176,7 @@ func (p *placement) addBudgets(f *fleet, budgets model.Matrix) {
 		byName[ref] = append(byName[ref], pod)
 	}
 	for _, series := range budgets {
-		scope, budget := podOf(series.Metric), string(series.Metric["poddisruptionbudget"])
+		scope, budget := podOf(series.Metric), string(series.Metric["poddisruptionbudget"]) // scope has only cluster and namespace
 		var covered []*placedPod
 		for _, name := range partsOfName(budget) {
 			if pods := byName[kube.Ref{Cluster: scope.cluster, Namespace: scope.namespace, Name: name}]; float64(len(pods)) == last(series) {

@@ -12,8 +12,9 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// A range query costs Prometheus a join or an aggregation for each series and step. Most pods have not crashed or started within a
-// round, so a cheap query first finds those that have, and the costly one asks only about them.
+// A range query costs Prometheus a join or an aggregation for each series and step. But only few pods have, for example, crashed or started
+// within the span that is being read. So callers first find those pods with a cheap query, and this file narrows the costly query to them,
+// by adding pod=~"a|b|..." to each of its selectors.
 
 const (
 	// maxMatcherBytes keeps a query below the 16 KiB that VictoriaMetrics accepts by default.
@@ -23,14 +24,18 @@ const (
 )
 
 var (
+	// podSelector matches the name of a series about pods or containers, and the brace that opens its matchers, if any.
 	podSelector = regexp.MustCompile(`\b(?:kube_pod|container)_\w+\{?`)
-	jobPodName  = regexp.MustCompile(`-[0-9]{8,}-\w+$`)
+	// jobPodName matches the end of the name of a CronJob's pod, such as -29123456-x7k2p: the minute of the run, and a random part.
+	jobPodName = regexp.MustCompile(`-[0-9]{8,}-\w+$`)
 )
 
-// askAboutPods is like ask, for the pods with the given names. The answers may also have other pods, and a series more than once.
+// askAboutPods runs queries for the pods with the given names, and returns the answers under the names of the queries. window is how far
+// back each value looks. Without pods it asks nothing. The answers may also have other pods, and a series more than once.
 func (p *Prometheus) askAboutPods(
 	ctx context.Context, pods []string, queries map[string]string, span promapi.Range, window time.Duration,
 ) (map[string]model.Matrix, error) {
+	// The pattern is repeated in each selector of a query, so the query with the most selectors decides how long it may be.
 	selectors := 1
 	for _, query := range queries {
 		selectors = max(selectors, len(podSelector.FindAllString(query, -1)))

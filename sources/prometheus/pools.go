@@ -15,6 +15,10 @@ import (
 // The pods of a DaemonSet may need very different sizes on different nodes. So a DaemonSet that runs in several node pools is split: it
 // gets a service for each pool. It also keeps the service for all of its pods, which is called the whole. A container belongs to the
 // service of its pool, and its samples are copied to the whole. A policy may name the node label that tells the pools apart.
+//
+// A service is one container of a workload. A fleet is a snapshot of the workloads and pods in a span of time, either the present or a part
+// of history. The catalog maps its containers to services, and remembers what is stored of each. Another source is a second reporter of the
+// same service, such as the one that watches the Kubernetes API.
 
 const (
 	daemonSetKind = "DaemonSet"
@@ -24,7 +28,8 @@ const (
 		and on ($pod) last_over_time(kube_pod_owner{owner_kind="DaemonSet"}[$window]))`
 )
 
-// readNodesOfDaemons gives the pods of DaemonSets the labels of their nodes, as far as Prometheus or the Metadata has those.
+// readNodesOfDaemons gives the pods of DaemonSets the labels of their nodes, as far as Prometheus has those or they were read from the API
+// server (p.Metadata).
 func (p *Prometheus) readNodesOfDaemons(ctx context.Context, f *fleet) error {
 	var daemons []podID
 	for _, w := range f.workloads {
@@ -37,7 +42,8 @@ func (p *Prometheus) readNodesOfDaemons(ctx context.Context, f *fleet) error {
 	}
 	queries := map[string]string{daemonNodes: daemonNodesQuery, nodeLabels: "last_over_time(kube_node_labels[$window])"}
 	answers, err := p.askAllNamespaces(ctx, queries, at(f.to), f.window())
-	if err != nil && !f.isHistory { // Sizes and kills must not depend on it, and nodes rarely change their pool.
+	// New sizes and OOM kills must be reported even if this query fails. Nodes rarely change their pool, so use the previous fleet's.
+	if err != nil && !f.isHistory {
 		p.Logger.WarnContext(ctx, "cannot read the node pools of DaemonSets", "error", err)
 		for _, id := range daemons {
 			if before := p.catalog.getPresent().pods[id]; before != nil {
@@ -78,10 +84,11 @@ func (p *Prometheus) readNodesOfDaemons(ctx context.Context, f *fleet) error {
 type daemonNode struct{ labels map[string]string }
 
 // readNodeLabels asks which node label the policy names for each DaemonSet of a fleet: at once if there is a new DaemonSet, and otherwise
-// every minute. catalog.assign must have been called for the fleet.
+// every minute. catalog.assign must have been called for the fleet. The answer is kept in the catalog.
 func (p *Prometheus) readNodeLabels(ctx context.Context, f *fleet) error {
 	var daemonSets []*tidemarkv1.Allocation
 	for name, s := range f.services {
+		// Ask once for each DaemonSet, with the whole service of its main container.
 		if s.workload.Kind == daemonSetKind && name == s.workload.name && !s.hasOtherSource && s.whole == nil {
 			daemonSets = append(daemonSets, model.ServiceToAPI(s.Service))
 		}
@@ -126,13 +133,14 @@ func (c *catalog) splitLocked(f *fleet, w *workload, hasOtherSource bool) kube.S
 	previous := kube.SplitOf(c.sizes[w.name].Labels)
 	label, isKnown := c.nodeLabels[w.name]
 	switch present := c.present.services[w.name]; {
-	case w.Kind != daemonSetKind || !w.declared: // OpenKruise has a DaemonSet too.
+	case w.Kind != daemonSetKind || !w.declared: // OpenKruise has a DaemonSet too, for which kube-state-metrics has no series.
 		return kube.Split{}
 	case hasOtherSource:
 		return previous
 	case f.isHistory && present != nil:
 		return kube.SplitOf(present.Labels)
-	case w.hasLivePods && len(f.placementOf(w).Nodes) == 0: // The labels of nodes are not exported, so no kill would reach a pool.
+	case w.hasLivePods && len(f.placementOf(w).Nodes) == 0:
+		// The labels of nodes are not exported. No pod could be assigned to a pool, so its OOM kills would not count for the pool's service.
 		return kube.Split{}
 	case isKnown:
 		return f.placementOf(w).Split(previous, f.to, label, c.poolLabel)
@@ -165,10 +173,14 @@ func (c *catalog) poolsLocked(f *fleet, w *workload, split kube.Split) map[strin
 		}
 	}
 	if len(byPool) == 1 && len(split.Pools) > 1 {
-		delete(byPool, kube.OtherPool) // Another source sees labels that kube-state-metrics does not export.
+		// If all pods seem to be on nodes without a pool, the split is by a label that another source sees and kube-state-metrics does not
+		// export. The pools of the pods are unknown then.
+		delete(byPool, kube.OtherPool)
 	}
 	pools, placement := map[string]*workload{}, f.placementOf(w)
 	replicas := placement.Replicas(split, w.name, c.previousLocked)
+	// If the DaemonSet has kept its nodes throughout the span, each pool's replicas are constant. Otherwise, in history, they are counted
+	// from the lifetimes of the pool's pods.
 	wasScaled := slices.ContainsFunc(w.changes, func(change replicaChange) bool { return change.replicas != w.Replicas })
 	hasSameNodes := !wasScaled && len(placement.Nodes) <= int(w.Replicas)
 	for _, pool := range split.Pools {

@@ -4,6 +4,10 @@
 // slow or fails does not delay an OOM kill. A third looks for shortages of CPU. They share a catalog, which maps containers to
 // services.
 //
+// A service is one container of a workload, and its size is its requests and replicas. A signal is an event, such as an OOM kill, for which
+// Tidemark's server evaluates a service at once. A fleet is a snapshot of all workloads and pods. A source is a program that reports such
+// data: this one, or for example the Kubernetes source, which watches the API server.
+//
 // This package is not part of Tidemark's stable API, and may change in any release.
 package prometheus
 
@@ -43,7 +47,8 @@ const (
 	historyAtOnce = 6 * time.Hour
 	// longestRound is how much usage of a small cluster one round covers, as each query has a fixed cost.
 	longestRound = 24 * time.Hour
-	// podTimeAtOnce bounds the product of such a round's length and the number of pods.
+	// podTimeAtOnce bounds the product of a round's length and the number of pods. Only a cluster with fewer than 3000 pods gets rounds
+	// longer than historyAtOnce.
 	podTimeAtOnce = 3000 * historyAtOnce
 	// maxHistoryWait is how long the first sizes wait for the history of usage.
 	maxHistoryWait = 5 * time.Minute
@@ -56,21 +61,22 @@ const (
 //
 // It reads forward in time from where the stored data end, so an outage of anything leaves no gap.
 type Prometheus struct {
-	API          promapi.API // see NewAPI
-	Tables       Tables
+	API          promapi.API        // see NewAPI
+	Tables       Tables             // ClickHouse, to write to it directly
 	Server       Server             // if set, it is used instead of Tables
-	ServiceName  *template.Template // see kube.ParseServiceName
+	ServiceName  *template.Template // names the service of a workload; see kube.ParseServiceName
 	ClusterName  string             // for series without the label cluster
 	ClusterLabel string             // the label that tells clusters apart, if it is not cluster
 	Namespaces   []string           // default: all
-	Engines      engines.Set
-	Interval     time.Duration // how often to read usage and sizes
-	Backfill     time.Duration // how far back missing history is read
-	Progress     func(read, all time.Duration)
-	Logger       *slog.Logger
-	Monitor      *monitor.Monitor // optional; its name tells this source's services from those of others
+	Engines      engines.Set        // the programs, such as Redis or a JVM, whose memory settings are read
+	Interval     time.Duration      // how often to read usage and sizes
+	Backfill     time.Duration      // how far back missing history is read
+	// Progress, if set, is told how much of the history has been read.
+	Progress func(read, all time.Duration)
+	Logger   *slog.Logger
+	Monitor  *monitor.Monitor // optional; its name tells this source's services from those of others
 
-	// Recall is how far back OOM kills and sizes are read by the first import. It counts only beyond Backfill.
+	// Recall is how far back the first run reads OOM kills and sizes, without usage. It has an effect only if it is longer than Backfill.
 	Recall time.Duration
 	// Metadata, if given, stands in for the labels and annotations that kube-state-metrics does not export.
 	Metadata []Metadata
@@ -97,8 +103,8 @@ type Prometheus struct {
 
 // Run works until the context ends.
 //
-// When the clock is set back, all that the readers remember is dated in the future, and they would read nothing until that time has
-// come. So they begin anew then, as after a restart.
+// When the clock is set back, the readers' positions lie in the future, and they would read nothing until that time has come. So the usage
+// task then calls endRound, which stops all readers, and the loop starts them anew, as after a restart.
 func (p *Prometheus) Run(ctx context.Context) {
 	usage, state := p.newReaders()
 	surges := &surgeReader{Prometheus: p}
@@ -135,7 +141,8 @@ func (p *Prometheus) follow(ctx context.Context, usage *usageReader, state *stat
 	if ctx.Err() != nil {
 		return
 	}
-	// A service is evaluated as soon as it has a size, so its history should come first.
+	// The server evaluates a service as soon as it has a size, so the history of its usage should be stored first. The other readers
+	// therefore wait until the usage reader calls endBackfill, at most for maxHistoryWait. They do not wait if sizes are stored already.
 	backfill, endBackfill := context.WithTimeout(ctx, maxHistoryWait)
 	defer endBackfill()
 	usage.endBackfill, state.backfill = endBackfill, backfill.Done()
@@ -181,7 +188,7 @@ func (p *Prometheus) ReadOnce(ctx context.Context) error {
 	if err := p.resume(ctx, usage, state); err != nil {
 		return err
 	}
-	state.mustRecall = true
+	state.mustRecall = true // Fail if the oldest kills and sizes (see Recall) cannot be read.
 	readers, ctx := errgroup.WithContext(ctx)
 	backfill, endBackfill := context.WithCancel(ctx)
 	defer endBackfill()
@@ -199,6 +206,7 @@ func (p *Prometheus) HistoryStart() time.Time {
 	return time.Time{}
 }
 
+// noteHistory moves historyStart back to at, if that is earlier. Several readers may call it at once.
 func (p *Prometheus) noteHistory(at time.Time) {
 	for start := p.historyStart.Load(); start == nil || at.Before(*start); start = p.historyStart.Load() {
 		p.historyStart.CompareAndSwap(start, &at)
@@ -236,6 +244,9 @@ func (p *Prometheus) resetReaders(usage *usageReader, state *stateReader) {
 }
 
 // resume finds out which services exist, and where the readers have to begin.
+//
+// It reads the present fleet and the stored sizes. The usage reader then begins at the first ten minutes within Backfill whose usage is not
+// stored. Where the reader of sizes begins depends on who has stored sizes before.
 func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stateReader) error {
 	measuring, cancel := context.WithTimeout(ctx, killInterval)
 	defer cancel()
@@ -287,9 +298,9 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 		return err
 	}
 	switch {
-	case state.isImporting():
+	case state.isImporting(): // The first run also reads the past sizes.
 		begin = earlier(begin, newest)
-	case p.catalog.anyStored(p.catalog.isOwn):
+	case p.catalog.anyStored(p.catalog.isOwn): // This source has run before, and goes on shortly before its usage ends.
 		begin = newest.Add(-recommender.SlotLength)
 	case p.catalog.anyStored(isFromKubernetesSource):
 		begin = usage.begin // The Kubernetes source reports the present sizes.
@@ -301,7 +312,8 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	return nil
 }
 
-// warnOfCollisions says once which services get no history. If another source reports them and sees no collision, nothing else would.
+// warnOfCollisions logs once which services get no history because several workloads map to their name. If another source reports such a
+// service and does not see the collision, the user would not learn of it otherwise.
 func (p *Prometheus) warnOfCollisions(ctx context.Context, f *fleet) {
 	var skipped []string
 	for name, s := range f.services {
@@ -319,17 +331,19 @@ func (p *Prometheus) warnOfCollisions(ctx context.Context, f *fleet) {
 
 // storedSlots returns the starts of the slots (periods of ten minutes) whose usage is stored, and need not be read again.
 //
-// It samples main containers apart from sidecars, and stored services apart from unknown ones. A slot counts only if each of those groups
-// has usage in it. The tables may have none yet for sidecars, and a workload that was renamed has none under its new name.
+// It looks at a sample of services from up to four groups: main containers or sidecars, with or without a stored size. A slot counts only
+// if each group has usage in it. The tables may have none yet for sidecars, and a workload that was renamed has none under its new name.
 func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time) (map[int64]bool, error) {
 	type group struct{ isSidecar, isUnknown bool }
 	groups := map[group][]string{}
 	for _, name := range slices.Sorted(maps.Keys(f.services)) {
 		s, stored := f.services[name], p.catalog.size(name)
+		// A workload whose pods are younger than the newest stored size cannot have stored usage, and would make all slots look missing.
 		isNew := stored.Name == "" && s.workload.oldestPod.After(p.catalog.sizesTime)
-		// A server only tells where usage ends. If another source has written that usage, the history may still be missing.
+		// Tidemark's server tells only where usage ends, not where it begins. If another source has written that usage, the history may
+		// still be missing.
 		isUnreliable := p.Server != nil && stored.Name != "" && !p.catalog.isOwn(stored)
-		if s.Conflict != "" || !s.workload.exists || isUnreliable || isNew && !p.catalog.sizesTime.IsZero() {
+		if s.Conflict != "" || !s.workload.exists || isUnreliable || (isNew && !p.catalog.sizesTime.IsZero()) {
 			continue
 		}
 		_, isSidecar := model.MainService(name, s.Workload)

@@ -20,6 +20,10 @@ import (
 // The server keeps a service's memory above a past OOM kill, and above a scale-down that was undone, for much longer than it looks at
 // usage. A source that starts with empty tables would not know of those events. So its first import also reads the time before the history
 // of usage, as far back as --recall says, but coarsely: one size a day, and the OOM kills with their sizes.
+//
+// A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. To queue a size or a kill is to add it to
+// the reader's pending lists, which are stored later. In the queries, $container and $pod stand for the labels that identify one, $window
+// is how far back a value looks, and $age is that in seconds.
 
 const (
 	day          = 24 * time.Hour
@@ -42,10 +46,11 @@ func (r *stateReader) recallOnce(ctx context.Context) error {
 	if !r.isImporting() || r.hasRecalled {
 		return nil
 	}
-	until := r.signals.begin
+	until := r.signals.begin // From there on, the usual reads find the kills.
 	if r.mustRecall {
 		return r.recall(ctx, until)
 	}
+	// A source that keeps running tries once, for a limited time, and only warns of a failure, because new OOM kills wait meanwhile.
 	ctx, cancel := context.WithTimeout(ctx, maxHistoryWait)
 	defer cancel()
 	r.hasRecalled = true
@@ -53,7 +58,8 @@ func (r *stateReader) recallOnce(ctx context.Context) error {
 	return nil
 }
 
-// recall queues the sizes and kills of the present services from before the given time. With an error, it queues those that it has read.
+// recall queues the sizes and kills of the present services from before the given time. With an error, it queues those that it has read. It
+// reads backwards, a week at a time.
 func (r *stateReader) recall(ctx context.Context, until time.Time) (err error) {
 	present, past := r.catalog.getPresent(), map[*service][]pastSize{}
 	for to, length := until, recallAtOnce; err == nil && time.Since(to) < r.Recall; {
@@ -70,6 +76,7 @@ func (r *stateReader) recall(ctx context.Context, until time.Time) (err error) {
 	starts := map[string][]recommender.Slot{}
 	for s, sizes := range past {
 		sizes = inOrder(sizes)
+		// If another source reports the service's present size, these rows may only be stored as its past.
 		if s.hasOtherSource {
 			r.pendingPast = append(r.pendingPast, r.queuePast(s, sizes)...)
 		} else {
@@ -85,7 +92,8 @@ func (r *stateReader) recall(ctx context.Context, until time.Time) (err error) {
 }
 
 func pastSizeQueries() map[string]string {
-	lowest := func(series string) string { // In doubt, a kill counts at the lower limit; see timeline.memoryAt.
+	// If the limit has changed within a step, a kill counts at the lower one. At the higher one, the service would be raised for nothing.
+	lowest := func(series string) string {
 		return "min by ($container, resource) (" + withInit("min_over_time("+series+`{resource=~"cpu|memory"}[$window])`) + ")"
 	}
 	return map[string]string{
@@ -100,6 +108,7 @@ func pastKillsQuery() string {
 		return "max by ($container) (" + withInit("last_over_time("+series+"[$window]"+offset+")") + ")"
 	}
 	const before = " offset $step"
+	// rose matches a counter that is higher than a step before, or that is above 0 in a pod that is new.
 	rose := func(counter string) string {
 		return fmt.Sprintf("(%[1]s > %[2]s or (%[1]s > 0 unless %[2]s and on ($pod) time() - last_over_time(kube_pod_created[$window]) < $age))",
 			seen(counter, ""), seen(counter, before))
@@ -110,7 +119,8 @@ func pastKillsQuery() string {
 		seen(ended, ""), seen(ended, before), seen(restarts, ""), rose("container_oom_events_total{$real}"))
 }
 
-// recallSpan adds the sizes and kills of some whole days.
+// recallSpan adds the sizes and kills of some whole days. It first asks for the sizes of each day. It then finds the pods that had any OOM
+// kill, the ten minutes in which each kill happened, and the sizes at those times.
 func (r *stateReader) recallSpan(ctx context.Context, present *fleet, from, to time.Time, past map[*service][]pastSize) error {
 	const anyPods = "pods"
 	queries := pastSizeQueries()
@@ -124,9 +134,9 @@ func (r *stateReader) recallSpan(ctx context.Context, present *fleet, from, to t
 		r.noteHistory(series.Values[0].Timestamp.Time())
 	}
 	services, live := present.servicesOfPast(daily), valuesOf(daily[livePods])
-	for at, had := range sizesOf(daily) {
+	for at, entry := range sizesOf(daily) {
 		if s := services[at.container]; s != nil && live[at.ofPod()] > 0 { // A pod that has ended keeps an old size for months.
-			past[s] = append(past[s], had)
+			past[s] = append(past[s], entry)
 		}
 	}
 
@@ -149,9 +159,10 @@ func (r *stateReader) recallSpan(ctx context.Context, present *fleet, from, to t
 	atKills[setOwners], atKills[jobOwners] = daily[setOwners], daily[jobOwners]
 	services, sizes := present.servicesOfPast(atKills), sizesOf(atKills)
 	for at := range valuesOf(kills[killedPods]) {
-		if s, had := services[at.container], sizes[at]; s != nil { // It is dated at the beginning of its step, so that it never counts at a later limit.
-			had.time, had.pod, had.isKilled = at.time.Time().Add(-span.Step), at.container.pod.name, true
-			past[s] = append(past[s], had)
+		// A kill is dated at the beginning of its step, so that it never counts at a later limit.
+		if s, entry := services[at.container], sizes[at]; s != nil {
+			entry.time, entry.pod, entry.isKilled = at.time.Time().Add(-span.Step), at.container.pod.name, true
+			past[s] = append(past[s], entry)
 		}
 	}
 	return nil
@@ -168,7 +179,9 @@ func (f *fleet) servicesOfPast(answers map[string]prommodel.Matrix) map[containe
 	then.addWorkloads(answers)
 	services := map[containerID]*service{}
 	for _, s := range f.services {
-		if s.workload.exists && s.Conflict == "" && s.whole == nil { // Node pools inherit the past of the whole DaemonSet.
+		// Leave out a service whose name several workloads have. Also leave out the services for single node pools of a DaemonSet (s.whole
+		// is set), which inherit the past of the service for the whole DaemonSet.
+		if s.workload.exists && s.Conflict == "" && s.whole == nil {
 			for _, id := range then.workloads[s.workload.Ref].pods {
 				services[containerID{id, s.Workload.GetContainer()}] = s
 			}
@@ -184,14 +197,14 @@ func sizesOf(answers map[string]prommodel.Matrix) map[moment]pastSize {
 		for _, series := range answers[name] {
 			for i, point := range series.Values {
 				at, upToPoint := moment{containerOf(series.Metric), point.Timestamp}, &prommodel.SampleStream{Metric: series.Metric, Values: series.Values[:i+1]}
-				had := all[at]
-				had.time, had.pod, had.created = at.time.Time(), at.container.pod.name, created[at.ofPod()]
+				entry := all[at]
+				entry.time, entry.pod, entry.created = at.time.Time(), at.container.pod.name, created[at.ofPod()]
 				if name == requests {
-					setAmount(upToPoint, &had.CPURequest, &had.MemoryRequest)
+					setAmount(upToPoint, &entry.CPURequest, &entry.MemoryRequest)
 				} else {
-					setAmount(upToPoint, &had.CPULimit, &had.MemoryLimit)
+					setAmount(upToPoint, &entry.CPULimit, &entry.MemoryLimit)
 				}
-				all[at] = had
+				all[at] = entry
 			}
 		}
 	}
@@ -214,16 +227,16 @@ func inOrder(sizes []pastSize) []pastSize {
 }
 
 // startsAfterScaleDowns returns a slot (ten minutes of usage) that only says that a pod has started, for the first new pod with or after
-// each scale-down of memory. The server keeps a scale-down on probation until a pod has started with the lower size. Without these slots,
-// any OOM kill months later would revert the scale-down.
+// each scale-down of memory. A start may need more memory than normal work, so the server treats a scale-down as unproven until a pod has
+// started with the lower size. Without these slots, any OOM kill months later would revert the scale-down.
 func startsAfterScaleDowns(sizes []pastSize) (slots []recommender.Slot) {
 	awaitsStart := false
 	for i := 1; i < len(sizes); i++ {
-		had, before := sizes[i], sizes[i-1]
-		awaitsStart = awaitsStart || cmp.Or(had.MemoryLimit, had.MemoryRequest) < cmp.Or(before.MemoryLimit, before.MemoryRequest)
+		entry, before := sizes[i], sizes[i-1]
+		awaitsStart = awaitsStart || cmp.Or(entry.MemoryLimit, entry.MemoryRequest) < cmp.Or(before.MemoryLimit, before.MemoryRequest)
 		// The server counts only a start that is at least StartTime after the scale-down, so the slot is dated that much later.
-		if awaitsStart && (had.pod != before.pod || had.created != before.created) {
-			slots, awaitsStart = append(slots, recommender.Slot{Start: had.time.Add(recommender.StartTime).Truncate(recommender.SlotLength).Unix(), Starting: true}), false
+		if awaitsStart && (entry.pod != before.pod || entry.created != before.created) {
+			slots, awaitsStart = append(slots, recommender.Slot{Start: entry.time.Add(recommender.StartTime).Truncate(recommender.SlotLength).Unix(), Starting: true}), false
 		}
 	}
 	return slots
@@ -231,23 +244,26 @@ func startsAfterScaleDowns(sizes []pastSize) (slots []recommender.Slot) {
 
 // queuePast queues the kills of a service, and returns the rows of its sizes.
 func (r *stateReader) queuePast(s *service, sizes []pastSize) (rows []model.Service) {
-	for _, had := range sizes {
+	for _, entry := range sizes {
 		row := s.Service
-		row.Time, row.Asleep, row.Origin = had.time.Add(-2*time.Second), false, ""
-		row.Size = size.Size{CPUMillis: had.CPURequest, MemoryBytes: kube.WithoutNudges(had.MemoryRequest), Replicas: max(s.Size.Replicas, 1)}
+		// The row is dated just before the kill, which counts only at a limit that the service had by then. Who set the size (Origin) is
+		// unknown. WithoutNudges removes the few bytes that Tidemark's agent adds to make the kubelet apply a limit again.
+		row.Time, row.Asleep, row.Origin = entry.time.Add(-2*time.Second), false, ""
+		row.Size = size.Size{CPUMillis: entry.CPURequest, MemoryBytes: kube.WithoutNudges(entry.MemoryRequest), Replicas: max(s.Size.Replicas, 1)}
 		if row.Limits.Known {
-			row.Limits.CPUMillis, row.Limits.MemoryBytes = had.CPULimit, kube.WithoutNudges(had.MemoryLimit)
+			row.Limits.CPUMillis, row.Limits.MemoryBytes = entry.CPULimit, kube.WithoutNudges(entry.MemoryLimit)
 		}
-		if had.MemoryRequest > 0 && (len(rows) == 0 || !row.Equal(rows[len(rows)-1])) {
+		if entry.MemoryRequest > 0 && (len(rows) == 0 || !row.Equal(rows[len(rows)-1])) {
 			rows = append(rows, row)
-			if s.workload.RunsJobs() { // Otherwise it would seem to run until the next row.
-				row.Time, row.Size.Replicas, row.Asleep = had.time.Add(-time.Second), 0, true
+			// A job gets a second row that says that it has no pods. Otherwise it would seem to run until the next row.
+			if s.workload.RunsJobs() {
+				row.Time, row.Size.Replicas, row.Asleep = entry.time.Add(-time.Second), 0, true
 				rows = append(rows, row)
 			}
 		}
-		if had.isKilled {
+		if entry.isKilled {
 			r.pendingSignals = append(r.pendingSignals, model.Sample{
-				Service: s.Name, Replica: had.pod, Metric: model.MetricMemoryKill, Time: had.time, Value: float64(max(row.Limits.MemoryBytes, 1)),
+				Service: s.Name, Replica: entry.pod, Metric: model.MetricMemoryKill, Time: entry.time, Value: float64(max(row.Limits.MemoryBytes, 1)),
 			})
 		}
 	}

@@ -13,11 +13,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// A release is one version of a workload's pod template. An OOM kill is evidence about the release that had it, so a service has a label
-// (labelname.Releases) that lists its releases, with the limits at which they ran out of memory.
+// A release is one version of a workload's pod template. An OOM kill is evidence about the release that had it. So a service (one container
+// of a workload) has a label, labelname.Releases, that lists its releases. A release that ran out of memory, which is called a shortage, is
+// followed by "=" and the limit at which it did: "5d4f8,7c9b6=1073741824".
 //
-// One read of history covers hours. Within it, a release may be rolled out, be OOM-killed and be rolled back. This file finds out in which
-// order that happened, and stores each value of the label with its time.
+// One read of history covers hours, and its result is a fleet: the workloads and pods of that span. Within it, a release may be rolled out,
+// be OOM-killed and be rolled back. This file finds out in which order that happened, and stores each value of the label with its time.
 
 // releaseChange is the value of labelname.Releases from a time on.
 type releaseChange struct {
@@ -25,16 +26,18 @@ type releaseChange struct {
 	label string
 }
 
-// release returns the name of the pod's release. By default, kube-state-metrics does not export the labels that have it.
+// release returns the name of the pod's release: the hash in the name of its ReplicaSet, or else a name derived from its images. Labels
+// such as pod-template-hash would tell too, but by default kube-state-metrics does not export them.
 func (p *pod) release() string { return cmp.Or(p.templateHash, kube.ReleaseOfImages(p.images)) }
 
-// addShortages records the OOM kills among some signals on their pods and workloads, each with its release and its memory limit.
+// addShortages records each OOM kill on its pod and its workload, with its release and its memory limit. signals also has evictions, which
+// are skipped.
 func (f *fleet) addShortages(signals []signal) {
 	for _, signal := range signals {
-		id := f.countedContainer(signal.container)
+		id := f.countedContainer(signal.container) // The kill of an init container may count for a regular one.
 		if p := f.pods[id.pod]; p != nil && p.containers[id.name] != nil && signal.kind != evictions {
-			c, had := p.containers[id.name], signal.timeline.memoryAt(signal.earliest, model.Service{})
-			p.shortages = append(p.shortages, kube.Shortage{Release: p.release(), Container: id.name, MemoryLimit: cmp.Or(had.Limit, c.MemoryLimit, c.MemoryRequest)})
+			c, atKill := p.containers[id.name], signal.timeline.memoryAt(signal.earliest, model.Service{})
+			p.shortages = append(p.shortages, kube.Shortage{Release: p.release(), Container: id.name, MemoryLimit: cmp.Or(atKill.Limit, c.MemoryLimit, c.MemoryRequest)})
 		}
 	}
 	for _, w := range f.workloads {
@@ -51,9 +54,9 @@ func (r *stateReader) readReleaseChanges(ctx context.Context, f *fleet) error {
 	var pods []string
 	for _, s := range f.services {
 		w := s.workload
-		isMixed := slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].release() != f.pods[w.pods[0]].release() })
-		wasShort := len(w.Shortages) > 0 || strings.Contains(r.catalog.sizeBefore(s).Labels[labelname.Releases], "=")
-		if f.isHistory && isMixed && wasShort {
+		hasSeveralReleases := slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].release() != f.pods[w.pods[0]].release() })
+		ranOutOfMemory := len(w.Shortages) > 0 || strings.Contains(r.catalog.sizeBefore(s).Labels[labelname.Releases], "=")
+		if f.isHistory && hasSeveralReleases && ranOutOfMemory {
 			services = append(services, s)
 			for _, id := range w.pods {
 				pods = append(pods, id.name)
@@ -70,7 +73,8 @@ func (r *stateReader) readReleaseChanges(ctx context.Context, f *fleet) error {
 	return nil
 }
 
-// releaseChangesOf replays the starts and ends of a service's pods. The first change is at the beginning of the read.
+// releaseChangesOf replays the starts and ends of a service's pods. The first change is at the beginning of the read. label is the value
+// from before the read. At each start or end, it is updated with the pods that were alive then.
 func (f *fleet) releaseChangesOf(s *service, label string) (changes []releaseChange) {
 	times := []time.Time{f.from}
 	for _, id := range s.workload.pods {
@@ -94,12 +98,14 @@ func (f *fleet) releaseChangesOf(s *service, label string) (changes []releaseCha
 	return changes
 }
 
-// queueReleaseChanges queues the changes of a service's releases before a time, and returns a row with the releases of that time.
+// queueReleaseChanges is called before a row, the state of a service from the time since on, is queued for storage. For each earlier change
+// of releases, it queues a copy of the service's previous row with the new label. It removes those changes from s.releaseChanges, whose
+// first entry is always the one in force, and returns row with that label.
 func (r *stateReader) queueReleaseChanges(s *service, row model.Service, since time.Time) model.Service {
 	for len(s.releaseChanges) > 1 && !s.releaseChanges[1].time.After(since) {
 		s.releaseChanges = s.releaseChanges[1:]
 		if change, before := s.releaseChanges[0], r.catalog.sizeBefore(s); before.Exists() && change.time.Before(since) {
-			before.Labels, before.Origin = withReleases(before.Labels, change.label), ""
+			before.Labels, before.Origin = withReleases(before.Labels, change.label), "" // Origin says who set a size, and none is set here.
 			r.queueAnyRow(s, before, change.time)
 		}
 	}

@@ -15,6 +15,9 @@ import (
 
 // This file finds how many replicas each workload had over time. For a Deployment, a StatefulSet or a DaemonSet, kube-state-metrics exports
 // the desired number. For a CronJob or a custom resource, the source counts the live pods.
+//
+// The results go into a fleet, which is a snapshot of the workloads and pods between f.from and f.to. In the queries, $workload and $pod
+// stand for the labels that identify one, and $window for how far back a value looks.
 
 const (
 	// replicaResolution is how exactly changes of replicas are dated.
@@ -35,10 +38,12 @@ func desiredReplicas(value func(series string) string) string {
 		value(declaringSeries["Deployment"]), value(declaringSeries["StatefulSet"]), value(declaringSeries["DaemonSet"]))
 }
 
-// countsPods reports whether only its pods tell how many replicas a workload has.
+// countsPods reports whether only its pods tell how many replicas a workload has. That is so if it runs Jobs, or if kube-state-metrics has
+// no series for it (it is not declared).
 func (w *workload) countsPods() bool { return !w.declared || w.RunsJobs() }
 
-// readDesiredReplicas finds out when the specs of the workloads changed within the span of the fleet.
+// readDesiredReplicas finds out when the specs of the workloads changed within the span of the fleet. It reads the replicas at the
+// beginning, finds the namespaces in which any have changed, and asks only about those minute by minute.
 func (p *Prometheus) readDesiredReplicas(ctx context.Context, f *fleet) error {
 	if f.to.Sub(f.from) < 2*replicaResolution || len(f.workloads) == 0 {
 		return nil
@@ -54,6 +59,7 @@ func (p *Prometheus) readDesiredReplicas(ctx context.Context, f *fleet) error {
 	}
 	var changed map[string]model.Matrix
 	if len(namespaces) > 0 {
+		// The query repeats the matcher up to this often. If that would make the query too long, it asks about all namespaces.
 		const mostSelectors = 18
 		matcher := fmt.Sprintf("{namespace=~%q}", anyOf(namespaces))
 		if len(matcher) > maxMatcherBytes/mostSelectors {
@@ -81,6 +87,7 @@ func (p *Prometheus) readDesiredReplicas(ctx context.Context, f *fleet) error {
 // namespacesWithChanges returns the namespaces in which a workload is new or has had other replicas than at the fleet's beginning.
 func (p *Prometheus) namespacesWithChanges(ctx context.Context, f *fleet, first model.Matrix) (namespaces []string, err error) {
 	const highest, lowest = "highest replicas", "lowest replicas"
+	// desiredReplicas aggregates with max, so the lowest values are negated, and math.Abs restores them.
 	extremes, err := p.ask(ctx, map[string]string{
 		highest: desiredReplicas(func(series string) string { return "max_over_time(" + series + "[$window])" }),
 		lowest:  desiredReplicas(func(series string) string { return "-min_over_time(" + series + "[$window])" }),
@@ -126,7 +133,8 @@ func (p *Prometheus) countPods(ctx context.Context, f *fleet) error {
 
 // countReplicas gives a workload its replicas, from the changes in the number of its live pods.
 func (f *fleet) countReplicas(w *workload, changes []replicaChange) {
-	// Earlier counts lack the pods that had ended before the window.
+	// Counts from long before the span are too low, because they lack the pods that had ended before the window of the queries. So all
+	// changes up to minSleep before the span are merged into the first entry.
 	w.changes = []replicaChange{{time: f.from.Add(-minSleep)}}
 	for _, change := range changes {
 		if change.time.After(w.changes[0].time) {
@@ -138,8 +146,9 @@ func (f *fleet) countReplicas(w *workload, changes []replicaChange) {
 	w.Replicas = w.changes[len(w.changes)-1].replicas
 }
 
-// countRunSamples finds out how often the best measured run of each job was scraped. Sizes and kills must not depend on cAdvisor, so
-// that stays unknown if the query fails.
+// countRunSamples sets RunSamples for each workload that runs Jobs: the most scrapes of cAdvisor that one of its runs has had. With too
+// few, the peak of a run may have been missed. Sizes and OOM kills must be reported even without cAdvisor, so the number stays unknown if
+// the query fails.
 func (p *Prometheus) countRunSamples(ctx context.Context, f *fleet) {
 	var pods []string
 	for _, w := range f.workloads {
@@ -163,6 +172,8 @@ func (p *Prometheus) countRunSamples(ctx context.Context, f *fleet) {
 	for _, w := range f.workloads {
 		for _, id := range w.pods {
 			run := f.pods[id]
+			// A run that still goes on, or began before the window, has more samples than were counted. It counts only if it has enough
+			// already.
 			isWhole := !run.live && later(run.created, run.firstLive).After(f.to.Add(-f.window()))
 			if w.RunsJobs() && (isWhole || samples[id] >= kube.MinRunSamples) {
 				w.RunSamples = max(w.RunSamples, samples[id])
@@ -233,6 +244,7 @@ func withoutPauses(changes []replicaChange, now time.Time) []replicaChange {
 			if end.After(now) {
 				continue
 			}
+			// The drop counts only down to the highest number of replicas within the next minSleep.
 			for _, next := range changes[i+1:] {
 				if !next.time.Before(end) {
 					break

@@ -11,11 +11,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// readResizeTimes returns the time of the last resize in place, for each service whose size differs from the stored one. A new size is
-// normally dated by the creation of the newest pod. A resize in place creates no pod, and one read of history covers hours, so without this
-// query the new size could be dated hours too early.
+// readResizeTimes returns the time of the last in-place resize, by the name of the service (one container of a workload). It covers the
+// services whose requests or limits at the end of the span f differ from the stored ones.
+//
+// A new size is normally dated by the creation of the newest pod. An in-place resize creates no pod, and one read of history covers hours,
+// so without this query the new size could be dated hours too early.
 func (r *stateReader) readResizeTimes(ctx context.Context, f *fleet) (map[string]time.Time, error) {
 	times := map[string]time.Time{}
+	// The query has steps of replicaResolution (a minute), so it would tell nothing new about so short a span.
 	if f.to.Sub(f.from) < 2*replicaResolution {
 		return times, nil
 	}
@@ -31,11 +34,13 @@ func (r *stateReader) readResizeTimes(ctx context.Context, f *fleet) (map[string
 	if len(namespaces) == 0 {
 		return times, nil
 	}
+	// A query repeats the matcher up to this often. If that would make the query too long, it asks about all pods.
 	const mostSelectors = 8
 	matcher := fmt.Sprintf(`{resource=~"cpu|memory", namespace=~%q, pod=~%q}`, anyOf(namespaces), anyOf(pods))
 	if len(matcher) > maxMatcherBytes/mostSelectors {
 		matcher = `{resource=~"cpu|memory"}`
 	}
+	// Find the steps in which a value differs from that of the step before. The uid keeps a new pod of the same name from counting.
 	queries := map[string]string{}
 	for _, list := range []string{"requests", "limits"} {
 		series := "kube_pod_container_resource_" + list + matcher
@@ -52,7 +57,7 @@ func (r *stateReader) readResizeTimes(ctx context.Context, f *fleet) (map[string
 			if string(series.Metric["resource"]) == model.ResourceKey(size.CPU) {
 				resource = size.CPU
 			}
-			// Only resizes of a resource that differs from the stored size count. For example, CPU that was added for a surge and taken
+			// Only resizes of a resource that differs from the stored size count. For example, CPU that was added for a peak and taken
 			// back says nothing about when the memory changed.
 			if s := f.byContainer[containerOf(series.Metric)]; s != nil && r.hasChanged(s, resource) {
 				for _, point := range series.Values {

@@ -14,12 +14,15 @@ import (
 // This file finds new OOM kills and evictions, for which the server evaluates a service at once. It works in two steps. Cheap queries find
 // the candidates: containers that may have such a signal. Then the raw samples of each killed container (see timeline) tell when it was
 // killed, and at which memory limit.
+//
+// In the queries, $container and $pod stand for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, and $window
+// is how far back a value looks. withInit extends a query to init containers.
 
 // The kinds of signals.
 const (
-	datedKills   = "OOM kills"
+	datedKills   = "OOM kills" // kube-state-metrics exports the time of the termination
 	undatedKills = "OOM kills without a time"
-	childKills   = "OOM kills of child processes"
+	childKills   = "OOM kills of child processes" // the container has survived
 	evictions    = "evictions"
 )
 
@@ -38,6 +41,7 @@ const (
 // The queries run every few seconds, and those for rare signals would read eleven series of each pod. So the usual queries include
 // podsWithRareSignals, and the rare ones are asked only about the pods that it finds.
 func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
+	// before returns the value that a series had before the window.
 	before := func(selector string) string {
 		return withInit("last_over_time(" + selector + "[" + promDuration(scrape.lookback()) + "] offset $window)")
 	}
@@ -48,12 +52,14 @@ func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 		failed    = `kube_pod_status_phase{phase="Failed"}`
 		evicted   = `kube_pod_status_reason{reason="Evicted"}`
 	)
-	// This takes the highest value and not the last one. A restart of the whole pod replaces the last state by kube.RestartingAll, which
-	// has no time.
+	// This takes the highest time of termination in the window and not the last one. A restart of all containers of the pod replaces the
+	// last state by one that has no time, and would hide the kill.
 	terminated := "max by ($container) (" + withInit("max_over_time(kube_pod_container_status_last_terminated_timestamp[$window])") + ")"
 	// The series of a replaced pod has another uid, so they are compared before they are aggregated.
 	restarted := fmt.Sprintf("max by ($container) (%[1]s > 0 unless %[1]s == %[2]s) or max by ($container) (%[3]s > 0)",
 		withInit("last_over_time("+restarts+"[$window])"), before(restarts), restartsWithin("$window"))
+	// Without the time of the termination, a kill shows in one of three ways: the container has restarted and its last reason is an OOM
+	// kill; that reason has appeared, and there is no restart counter; or the pod has newly failed with an OOM-killed container.
 	killedAgain := fmt.Sprintf("%s == 1 and (%s) unless %s", lastInWindow(lastKill), restarted, terminated)
 	killedFirst := fmt.Sprintf("%s == 1 unless on ($container) %s unless %s unless %s",
 		lastInWindow(lastKill), before(lastKill), lastInWindow(restarts), terminated)
@@ -96,10 +102,13 @@ type candidate struct {
 type signalReader struct {
 	*Prometheus
 	begin   time.Time               // older signals are ignored
-	handled map[candidate]time.Time // up to when
+	handled map[candidate]time.Time // up to when the signals of each candidate have been reported
 }
 
 // read returns the signals that have appeared between two times, oldest first. It returns them again until commit is called.
+//
+// It first keeps the candidates whose value is newer than what has been handled. An eviction is a signal at once. For kills it then reads
+// the timelines, in batches, and takes the kills from those. commit records how far each candidate has been handled.
 func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []signal, commit func(), err error) {
 	scrape, err := r.kubeState.between(ctx, from, to)
 	if err != nil {
@@ -126,12 +135,14 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 			if kind != evictions {
 				killed = append(killed, c)
 			} else if r.handled[c].Before(from.Add(-lookback)) && time.Since(from) < historyAfter {
+				// The query shows an eviction for a whole lookback, so only the first sight counts. Evictions in history are left out.
 				signals = append(signals, signal{candidate: c, time: newest})
 			}
 		}
 	}
 	r.addUsageAtEviction(ctx, signals, to, lookback)
 	for batch := range slices.Chunk(killed, timelinesAtOnce) {
+		// The timelines begin early enough to show a resize that may not have taken effect by the time of the kill.
 		timelines, err := r.readTimelines(ctx, batch, from.Add(-lookback-resizeTimeout), to)
 		if err != nil {
 			return nil, nil, err
@@ -140,7 +151,8 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 			t, after := timelines[c.container], later(oldest, r.handled[c])
 			switch c.kind {
 			case datedKills:
-				after = later(after, r.handled[candidate{undatedKills, c.container}]) // the series of times may be new
+				// The series with the time may have just appeared. Do not repeat a kill that was already reported without its time.
+				after = later(after, r.handled[candidate{undatedKills, c.container}])
 				for _, when := range t.kills(after, found[c]) {
 					signals = append(signals, signal{candidate: c, time: when, earliest: when, timeline: t})
 				}

@@ -19,6 +19,10 @@ import (
 // their pods), compares each service with what is stored, and queues a row for each change. flush then writes the rows, and after them the
 // signals. A row is the state of a service from some time on: its size, its replicas and its labels. A row without a size deletes the
 // service. A service is asleep while it has no replicas but still exists.
+//
+// A service is one container of a workload. The catalog remembers the newest row of each, stored or queued. Another source is a second
+// reporter of the same service, such as the one that watches the Kubernetes API. An agent is the program that applies recommended sizes,
+// and reports them. An import is the first run, which also reads past sizes.
 
 const (
 	// maxScrapeDelay is how long Prometheus may still show the old size after an agent has reported a new one.
@@ -39,20 +43,21 @@ type stateReader struct {
 	backfill <-chan struct{} // closed when sizes need not wait for the history of usage any more
 	// importUntil is when the stored sizes begin, while those from before are being imported. Otherwise it is zero.
 	importUntil time.Time
-	hasRecalled bool
-	isAnnounced bool // the services have been evaluated since usageEnd
+	hasRecalled bool // the sizes and kills from before the history of usage have been read
+	isAnnounced bool // the imported services have been evaluated since all their usage was read
 	// mustRecall says that it is an error if the sizes and kills from before the history cannot be read (see recall.go). A source that
 	// keeps running only warns, because new OOM kills wait until that read is over.
 	mustRecall bool
 
 	seen           map[string]*seenService // by service
-	repeated       time.Time
-	unnamed        int // workloads, when last logged
+	repeated       time.Time               // when all sizes were last sent to the server
+	unnamed        int                     // how many workloads had no service name at the last read
 	pendingSizes   []model.Service
 	pendingPast    []model.Service // past sizes of services that another source reports, in any order
 	unannounced    []model.Service // the oldest imported size of each service, until the server has evaluated it with all its usage
 	pendingSignals []model.Sample
-	pendingStarts  map[string][]recommender.Slot
+	// pendingStarts has, by service, entries of usage that only say that a pod has started after a past scale-down.
+	pendingStarts map[string][]recommender.Slot
 }
 
 // seenService is a service as Prometheus last showed it. The source deletes only services that it has seen.
@@ -132,6 +137,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	if err != nil {
 		return err
 	}
+	// Nothing has happened, and the sizes were read less than an interval ago.
 	if len(signals) == 0 && len(r.pendingSizes) == 0 && len(r.seen) > 0 && to.Sub(from) < r.Interval {
 		commit()
 		return nil
@@ -146,12 +152,12 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	if err := r.readDesiredReplicas(ctx, f); err != nil {
 		return err
 	}
-	if f.isHistory || len(signals) == 0 { // a kill does not wait for it
+	if f.isHistory || len(signals) == 0 { // A new OOM kill must not wait for this check.
 		r.Monitor.SetWarning("missing series", r.series.check(ctx, f))
 	}
 	f.markOwnersLimits(signals)
 	f.addShortages(signals)
-	r.catalog.assign(f)
+	r.catalog.assign(f) // sets f.services
 	if err := r.readReleaseChanges(ctx, f); err != nil {
 		return err
 	}
@@ -159,7 +165,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 	if err != nil { // The query may be too large for Prometheus, and sizes and kills must not depend on it.
 		r.Logger.WarnContext(ctx, "cannot read the times of resizes in place, so they may be dated too early", "error", err)
 	}
-	r.series.hold(f)
+	r.series.hold(f) // labels the services that must not be scaled down because a series is missing
 	r.labelAutoscalers(f)
 	kills := r.queueSignals(f, signals)
 	for name, s := range f.services {
@@ -177,7 +183,7 @@ func (r *stateReader) readSpan(ctx context.Context, from, to time.Time) error {
 		r.catalog.forgetDeleted(from)
 		r.reportUnnamed(ctx, f)
 		r.series.warn(f)
-		if len(signals) == 0 { // a kill does not wait for it
+		if len(signals) == 0 { // A new OOM kill must not wait for this call.
 			r.Monitor.SetWarning("node labels", r.readNodeLabels(ctx, f))
 		}
 	}
@@ -204,15 +210,16 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 			if s.hasOtherSource && !isOld && !isImported {
 				continue
 			}
+			// The value is the memory limit at a kill, or the usage of an evicted container that was above its request. 1 means unknown.
 			sample := model.Sample{Service: s.Name, Replica: signal.container.pod.name, Metric: model.MetricMemoryKill, Time: signal.time, Value: 1}
 			if signal.kind == evictions {
 				sample.Metric = model.MetricMemoryEviction
 				if used := signal.usage[containerID{signal.container.pod, s.Workload.GetContainer()}]; used > s.Size.MemoryBytes {
 					sample.Value = float64(used)
 				}
-			} else if had := signal.timeline.memoryAt(signal.earliest, r.sizeAtKill(s)); had.Limit > 0 {
-				sample.Value = float64(had.Limit)
-				kills[s.Name] = append(kills[s.Name], kill{signal.time, had})
+			} else if atKill := signal.timeline.memoryAt(signal.earliest, r.sizeAtKill(s)); atKill.Limit > 0 {
+				sample.Value = float64(atKill.Limit)
+				kills[s.Name] = append(kills[s.Name], kill{signal.time, atKill})
 				r.noteRaisedPod(f, s, signal)
 			}
 			r.pendingSignals = append(r.pendingSignals, sample)
@@ -247,27 +254,33 @@ func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
 
 // queueSize queues the rows for the changes of a service within a fleet's span: of its size, its replicas and its labels. resized is the
 // time of its last resize in place, or zero if that is unknown.
+//
+// It first handles the cases in which few rows or none are needed. Otherwise it queues, in the order of time, the size at each OOM kill and
+// then the present size, with the changes of replicas in between. since is the time from which the next row applies.
 func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time.Time) {
 	if s.hasOtherSource {
-		if owners := r.catalog.size(s.Name); !f.isHistory && !r.serverSeesConflict(owners, s) {
-			r.queueConflict(owners, s.Service)
+		if reported := r.catalog.size(s.Name); !f.isHistory && !r.serverSeesConflict(reported, s) {
+			r.queueConflict(reported, s.Service)
 		}
 		if !r.isImporting() || s.Conflict != "" {
 			return
 		}
 	}
 	stored, seen := r.catalog.sizeBefore(s), r.seen[s.Name]
-	isNews := seen != nil && !sameSize(seen.Service, s.Service)
-	if stored.Asleep && s.Asleep && !isNews && !f.isHistory && len(kills) == 0 {
+	// Prometheus shows another size than at the last read.
+	hasChanged := seen != nil && !sameSize(seen.Service, s.Service)
+	if stored.Asleep && s.Asleep && !hasChanged && !f.isHistory && len(kills) == 0 {
 		row := s.Service
-		row.Size, row.Limits = stored.Size, stored.Limits // an agent may have sized its next pods
+		// The service is still asleep, and Prometheus shows only its last pod. Keep the stored size, as an agent may have sized its next
+		// pods.
+		row.Size, row.Limits = stored.Size, stored.Limits
 		r.queueRowOf(s, row, f.to)
 		return
 	}
-	mayBeStale := !isNews && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
+	mayBeStale := !hasChanged && stored.Exists() && !sameSize(stored, s.Service) && f.to.Sub(stored.Time) < max(maxScrapeDelay, f.scrape.lastScrape())
 	// Nothing is queued if Prometheus may still show the size from before an agent's report, or if a newer size is stored. Nor is history
 	// queued for a cluster that has no series at present: the cluster may be gone, and nothing would ever delete its services.
-	if mayBeStale || f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster]) {
+	if mayBeStale || (f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster])) {
 		return
 	}
 	since := later(f.from, slices.MaxFunc(s.workload.Pods, byCreation).Created)
@@ -292,7 +305,7 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time
 		since = later(since, kill.time.Add(time.Second))
 	}
 	r.queueWithReplicas(replicas, s.Service, later(since, resized))
-	r.queueWithReplicas(replicas, s.Service, f.to)
+	r.queueWithReplicas(replicas, s.Service, f.to) // for the changes of replicas after the last change of size
 	r.queueRowOf(s, s.Service, f.to)
 }
 
@@ -306,6 +319,7 @@ type replicaHistory struct {
 // queueWithReplicas queues the changes of replicas up to a time, and then a row with the replicas of that time.
 func (r *stateReader) queueWithReplicas(replicas *replicaHistory, row model.Service, since time.Time) {
 	withReplicas := func(s model.Service) model.Service {
+		// Origin says who has set a size, which is unknown for these rows.
 		s.Size.Replicas, s.Asleep, s.Origin = replicas.current, replicas.current == 0, ""
 		return s
 	}
@@ -315,6 +329,7 @@ func (r *stateReader) queueWithReplicas(replicas *replicaHistory, row model.Serv
 			break
 		}
 		replicas.current, replicas.changes = int64(change.replicas), replicas.changes[1:]
+		// The next change is not newer than the last row either, and so replaces this one.
 		isOutdated := len(replicas.changes) > 0 && !replicas.changes[0].time.After(before.Time)
 		if before.Exists() && !isOutdated && change.time.Before(since) {
 			r.queueRowOf(replicas.service, withReplicas(before), change.time)
@@ -335,7 +350,8 @@ func (r *stateReader) queueRow(row model.Service, since time.Time) {
 	}
 }
 
-// queueRowOf queues a row of a service, after the changes of its releases that have come before.
+// queueRowOf queues a row of a service, after the changes of its releases that have come before. A release is a version of the workload's
+// pod template, and a label lists those that run.
 func (r *stateReader) queueRowOf(s *service, row model.Service, since time.Time) {
 	r.queueAnyRow(s, r.queueReleaseChanges(s, row, since), since)
 }
@@ -350,7 +366,8 @@ func (r *stateReader) queueAnyRow(s *service, row model.Service, since time.Time
 	}
 }
 
-// serverSeesConflict reports whether it is enough to send a service's size: the server then finds that another source has the name.
+// serverSeesConflict reports whether another source has stored a different workload under the service's name, and this source writes
+// through Tidemark's server. It is then enough to send the service's size, because the server finds the conflict itself.
 func (r *stateReader) serverSeesConflict(stored model.Service, s *service) bool {
 	return r.Server != nil && s.hasOtherSource && s.workload.exists && stored.Workload != nil && !model.SameWorkload(stored.Workload, s.Workload)
 }
@@ -407,22 +424,24 @@ func (r *stateReader) isGone(f *fleet, seen *seenService) bool {
 	id := seen.Workload
 	w := f.find(id)
 	switch {
-	case w != nil && w.declared && !w.exists: // it has given up its name
+	case w != nil && w.declared && !w.exists: // It is scaled to zero, and has left its service's name to another workload.
 		return true
-	case model.IsPool(seen.Labels) && w != nil && f.services[w.name] != nil && w.exists: // Its pods may run on, in another pool.
+	case model.IsPool(seen.Labels) && w != nil && f.services[w.name] != nil && w.exists:
+		// The service is for one node pool of a DaemonSet. Its pods may run on in another pool, so only the list of pools tells.
 		return f.isHistory || !slices.Contains(kube.SplitOf(f.services[w.name].Labels).Pools, seen.Labels[labelname.NodePool])
 	case w != nil && w.exists && !slices.ContainsFunc(w.Pods, func(p kube.Pod) bool { return len(p.Containers) > 0 }):
 		return false // it waits for pods
 	case !f.clusters[id.GetCluster()]:
-		return false
+		return false // The cluster's kube-state-metrics does not answer.
 	case seen.Asleep && !seen.isHistory && f.to.Sub(seen.missingSince) < readsBeforeDeletingAsleep*r.Interval && (w == nil || !w.exists):
 		return false
-	case f.measured == nil && f.to.Sub(seen.missingSince) < minLookback: // the query failed
+	case f.measured == nil && f.to.Sub(seen.missingSince) < minLookback: // The query to cAdvisor has failed.
 		return false
 	case slices.ContainsFunc(seen.pods, func(pod podID) bool { return f.measured[containerID{pod, id.GetContainer()}] }):
-		return false
+		return false // cAdvisor still measures one of its containers.
 	default:
-		// A kube-state-metrics that has just started gives an incomplete answer, so the present has to be seen twice.
+		// A kube-state-metrics that has just started gives an incomplete answer, so the service has to be missing from the catalog's
+		// present fleet too, which is from an earlier read.
 		return r.catalog.getPresent().lacks(seen.Name, id.GetCluster())
 	}
 }

@@ -20,6 +20,9 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
+// This file has the two places to which the source can write: the tables in ClickHouse, or Tidemark's server. A service is one container of
+// a workload. A model.Service is one row of its sizes: its requests, limits and replicas from some time on.
+
 // store is where the source writes: ClickHouse or a server.
 type store interface {
 	rows
@@ -35,7 +38,8 @@ type store interface {
 	// savePast stores past sizes. It ignores each one that is not older than all stored sizes of its service. Each service must be stored
 	// already.
 	savePast(ctx context.Context, rows []model.Service) error
-	// announce has the server evaluate some services after an import. It gets the oldest size of each, and may change the times of those.
+	// announce has the server compute new recommendations for some services, after their past has been imported. oldest has the oldest size
+	// of each service. announce may change the times in that slice.
 	announce(ctx context.Context, oldest []model.Service) error
 }
 
@@ -67,6 +71,7 @@ func (s directStore) saveUrgentSizes(ctx context.Context, services []model.Servi
 }
 
 func (s directStore) usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error) {
+	// Histories returns the usage of one recommender.Window before the given time, so that time is chosen to reach back to since.
 	histories, err := s.Histories(ctx, services, earlier(since.Add(recommender.Window), time.Now()))
 	slots := map[int64]bool{}
 	for _, history := range histories {
@@ -129,7 +134,8 @@ func (s *ingestStore) Components(ctx context.Context) ([]*tidemarkv1.Component, 
 	return response.GetComponents(), nil
 }
 
-// usageSlots assumes that there are no gaps before the newest usage.
+// usageSlots cannot ask the server for single slots. It takes the time of the newest usage from the services' recommendations, and assumes
+// that there are no gaps before that.
 func (s *ingestStore) usageSlots(ctx context.Context, services []string, since time.Time) (map[int64]bool, error) {
 	var end time.Time
 	err := poll.List(ctx, s.server, &tidemarkv1.Filter{Services: services}, func(r *tidemarkv1.Recommendation) {
@@ -161,7 +167,8 @@ func (s *ingestStore) sizesBegin(ctx context.Context, services []string, since t
 	return begin, nil
 }
 
-// savePast sends the newest sizes first, because the server takes only those that are older than what earlier calls have brought.
+// savePast sends the newest sizes first. The rows may be sent in several calls, and the server takes a past size only if it is older than
+// all that it has of the service, including those from earlier calls.
 func (s *ingestStore) savePast(ctx context.Context, rows []model.Service) error {
 	return s.SaveSizes(ctx, slices.SortedFunc(slices.Values(rows), func(a, b model.Service) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), byTime(b, a))
@@ -220,7 +227,8 @@ func (s *ingestStore) SaveSettings(ctx context.Context, settings []model.Setting
 	return s.finishWrite("settings", len(settings), rejections, err)
 }
 
-// finishWrite turns rejections into a warning, which stays until a later write of some items has none.
+// finishWrite turns the items that the server has rejected into a warning in the status. The warning stays until a later write of that kind
+// has items, and none is rejected.
 func (s *ingestStore) finishWrite(what string, items int, rejections ingest.Rejections, err error) error {
 	if err == nil && items > 0 {
 		s.monitor.SetWarning("rejected "+what, rejections.Warning(what))

@@ -19,6 +19,9 @@ import (
 // This file finds the containers that are short of CPU right now (a surge), and writes a signal for each, so that the server evaluates it
 // at once. It also recognizes startup boosts. A boost is extra CPU that Tidemark's webhook gives a container for its start, and must be
 // taken neither for the service's size nor for a surge.
+//
+// A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. In the queries, $container and $pod stand
+// for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, and $window is how far back a value looks.
 
 // maxBoost is how long a pod may keep a startup boost after it has become ready, without that being taken for its size.
 const maxBoost = 3 * time.Minute
@@ -71,7 +74,8 @@ func (f *fleet) hideKeptBoosts(kept prommodel.Matrix) {
 	})
 }
 
-// surgeQuery returns the last scrape of the containers that may be short of CPU. The label figure says what each value is.
+// surgeQuery returns the last scrape of the containers that may be short of CPU. The label "figure" says what each value is. Those are the
+// containers that use more than half of their limit, or that are stalled for CPU more than a quarter of the time.
 func surgeQuery(scrape scrapeInterval) string {
 	return strings.NewReplacer(
 		"$usage", "max by ($container) (irate(container_cpu_usage_seconds_total{$real}[$window]))",
@@ -89,9 +93,9 @@ func surgeQuery(scrape scrapeInterval) string {
 // surgeReader finds shortages of CPU. It reads only the present: those of the past show in the usage.
 type surgeReader struct {
 	*Prometheus
-	fleet   *fleet // that the watches are from
-	watches map[containerID]*kube.CPUWatch
-	pending []model.Sample
+	fleet   *fleet                         // that the watches are from
+	watches map[containerID]*kube.CPUWatch // each follows the load of one container, and decides when it is a shortage
+	pending []model.Sample                 // signals that are not stored yet
 }
 
 func (r *surgeReader) poll(ctx context.Context) error {
@@ -115,6 +119,7 @@ func (r *surgeReader) follow(f *fleet) {
 	watches := map[containerID]*kube.CPUWatch{}
 	for id, s := range f.byContainer {
 		p := f.pods[id.pod]
+		// If another source reports a service, such as the one that watches the Kubernetes API, its signals are left to that source.
 		if s.hasOtherSource || s.workload.RunsJobs() || p == nil || !p.live || p.containers[id.name] == nil {
 			continue
 		}
@@ -122,10 +127,12 @@ func (r *surgeReader) follow(f *fleet) {
 			continue // Its usage would look like a shortage at the size without the boost.
 		}
 		c := p.containers[id.name]
+		// A starting container with more CPU than its service probably has a boost.
 		if c.MayBeBoosted && c.HasMoreCPU(recommender.CPU{RequestMillis: s.Size.CPUMillis, LimitMillis: s.Limits.CPUMillis}) {
 			continue
 		}
 		watch := r.watches[id]
+		// The container is new, or its pod has replaced one of the same name.
 		if watch == nil || !r.fleet.pods[id.pod].created.Equal(p.created) {
 			watch = &kube.CPUWatch{}
 			if r.fleet != nil || c.MayBeBoosted { // A boost may have ended just now, even one that no scrape has shown.
@@ -138,7 +145,8 @@ func (r *surgeReader) follow(f *fleet) {
 	r.fleet, r.watches = f, watches
 }
 
-// read queues the signals that are due. It judges a scrape again until there is a newer one, as a resize may show only later.
+// read queues the signals that are due. It passes the newest scrape to the watches in each call, even if they have seen it before, because
+// the container's size may have become known only since then.
 func (r *surgeReader) read(ctx context.Context) error {
 	now, scrape := time.Now(), cmp.Or(r.cadvisor.last(), scrapeInterval(time.Minute))
 	answer, err := r.askOne(ctx, "shortages of CPU", surgeQuery(r.fleet.scrape), now, time.Duration(scrape)+scrape.lastScrape())

@@ -17,6 +17,10 @@ import (
 // A container thrashes if it reads the same data from disk again and again, because its memory limit leaves too little for the page cache.
 // It is not OOM-killed, but it is slow. This file reads the counters that show this, and passes them to a kube.ThrashingDetector for each
 // container.
+//
+// A finding is written as a signal: a sample that reports the event for the container's service (the same container in all pods of a
+// workload). In the queries, $container stands for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, and
+// $window is how far back a value looks.
 
 // The counters that tell what reads from disk cost. They are also the names of the answers of readLoads.
 const (
@@ -36,6 +40,7 @@ const (
 // containers do, so it first asks whether there are any.
 func (r *usageReader) readLoads(ctx context.Context, span promapi.Range, scrape scrapeInterval) (map[string]prommodel.Matrix, error) {
 	recent := promDuration(max(span.Step, cmp.Or(scrape, scrapeInterval(time.Minute)).lastScrape()))
+	// irate would repeat the last rate of a container that has ended for the whole window. So the series must also have a recent sample.
 	rate := func(by, series string) string {
 		name, matcher, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
 		return fmt.Sprintf("max by (%s) (irate(%[2]s{$real,%[3]s}[$window]) and last_over_time(%[2]s{$real,%[3]s}[%[4]s]))", by, name, matcher, recent)
@@ -56,8 +61,10 @@ func (r *usageReader) readLoads(ctx context.Context, span promapi.Range, scrape 
 	return r.ask(ctx, queries, span, scrape.lookback())
 }
 
-// thrashingSignals returns the signals for the containers that lose much time to reads, and the detectors for the next read. A container
-// that is absent from a step starts anew.
+// thrashingSignals returns the signals for the containers that lose much time to reads, and the detectors for the next read. answers is the
+// result of readLoads, use has the containers' CPU and memory usage for the same steps, and f maps containers to services.
+//
+// A detector judges consecutive steps, so a container that is absent from a step gets a new detector.
 func (r *usageReader) thrashingSignals(f *fleet, answers, use map[string]prommodel.Matrix) (signals []model.Sample, detectors map[containerID]kube.ThrashingDetector) {
 	if len(answers[memoryWait]) == 0 {
 		return nil, nil
@@ -69,8 +76,9 @@ func (r *usageReader) thrashingSignals(f *fleet, answers, use map[string]prommod
 	detectors = map[containerID]kube.ThrashingDetector{}
 	for _, series := range answers[ioWait] {
 		id := containerOf(series.Metric)
+		// previous is the time of the container's last step, at first the end of the last read.
 		s, detector, previous := f.byContainer[id], r.thrashing[id], r.read
-		if s == nil || s.hasOtherSource {
+		if s == nil || s.hasOtherSource { // Another source that reports the service also reports its signals.
 			continue
 		}
 		for _, point := range series.Values {

@@ -21,6 +21,9 @@ import (
 //
 // A resize that is made while a container is down may not reach the pod's cgroup. The agent then adds one page to the memory while the
 // container runs, so that the kubelet applies the limit again. That is called a nudge.
+//
+// The agent is Tidemark's program that resizes pods. A service is the same container in all pods of a workload, and its stored size is what
+// was last reported for it.
 
 const (
 	// resizeTimeout is how long a resize counts as not in force if nothing shows whether it is. It is twice the kubelet's longest
@@ -82,16 +85,20 @@ func (s *scrape) exits() int {
 	return s.restarts
 }
 
+// readTimelines returns a timeline for each container that may have been OOM-killed. The series of cAdvisor are optional, so their failure
+// is ignored.
 func (p *Prometheus) readTimelines(ctx context.Context, candidates []candidate, from, to time.Time) (map[containerID]*timeline, error) {
 	var namespaces, pods []string
 	for _, c := range candidates {
 		namespaces, pods = append(namespaces, c.container.pod.namespace), append(pods, c.container.pod.name)
 	}
+	// All series share these matchers. The empty alternative, as in "|memory", matches a series that does not have the label.
 	matchers := fmt.Sprintf(`{namespace=~%q, pod=~%q, resource=~"|memory", reason=~"|OOMKilled", phase=~"|Failed"}`, anyOf(namespaces), anyOf(pods))
 	matrix, err := p.askEach(ctx, stateSeries, "$name"+matchers+"[$window]", to, to.Sub(from))
 	if err != nil {
 		return nil, err
 	}
+	// A kill without a time shows only as a change, such as of the restart counter, so it needs the state from before the span.
 	var previous prommodel.Matrix
 	if slices.ContainsFunc(candidates, func(c candidate) bool { return c.kind == undatedKills }) {
 		previous, err = p.askEach(ctx, endSeries, "last_over_time($name"+matchers+"[$window])", from, maxKillAge)
@@ -140,19 +147,20 @@ func (p *Prometheus) askEach(ctx context.Context, names []string, query string, 
 	return all, err
 }
 
+// newTimeline picks the series of one container and its pod out of the series of several pods.
 func newTimeline(id containerID, from time.Time, matrix prommodel.Matrix) *timeline {
 	t := &timeline{from: from, alone: true}
 	scrapes := map[prommodel.Time]*scrape{}
 	for _, series := range matrix {
-		name, of := string(series.Metric[prommodel.MetricNameLabel]), containerOf(series.Metric)
-		isPodCgroup := of.name == "" && series.Metric["image"] == "" && series.Metric["name"] == "" // the sandbox has both
+		name, subject := string(series.Metric[prommodel.MetricNameLabel]), containerOf(series.Metric)
+		isPodCgroup := subject.name == "" && series.Metric["image"] == "" && series.Metric["name"] == "" // the sandbox has both
 		switch {
-		case of.pod != id.pod:
+		case subject.pod != id.pod:
 		case isPodCgroup && name == "container_spec_memory_limit_bytes":
 			t.podLimit = append(t.podLimit, series.Values...)
 		case isPodCgroup && name == "container_memory_max_usage_bytes":
 			t.podPeak = append(t.podPeak, series.Values...)
-		case of != id && name != "kube_pod_created" && name != "kube_pod_status_phase":
+		case subject != id && name != "kube_pod_created" && name != "kube_pod_status_phase": // another container of the pod
 			t.alone = t.alone && !strings.HasPrefix(name, "kube_pod_")
 		case name == "container_oom_events_total":
 			t.oomEvents = append(t.oomEvents, series)
@@ -219,24 +227,29 @@ type undatedKill struct{ earliest, scraped time.Time }
 
 // undatedKills returns the kills that were first scraped after a time: a restart whose reason is an OOM kill, and the kill that
 // made a pod fail, after which nothing restarts.
+//
+// It compares each scrape with what is known of the pod from the scrapes before. The switch sets that starting point for the first scrape,
+// and whenever a new pod has taken the name.
 func (t *timeline) undatedKills(after time.Time) []undatedKill {
 	var kills []undatedKill
 	var known scrape // the most that has been seen of the pod, as the scrapes of two Prometheus may alternate
 	for i, s := range t.scrapes {
 		switch {
-		case i == 0 && t.previous != nil && s.podCreated.Before(t.from):
+		case i == 0 && t.previous != nil && s.podCreated.Before(t.from): // The pod is older than the timeline, and its earlier state is known.
 			known = *t.previous
 			known.time, known.podCreated = s.time.Add(-time.Second), s.podCreated
-		case i == 0 && s.podCreated.Before(t.from.Add(-maxKillAge)): // what it shows may be old
+		case i == 0 && s.podCreated.Before(t.from.Add(-maxKillAge)): // A kill that the first scrape shows may be too old to report.
 			known = *s
-		case i == 0 || s.podCreated.After(known.podCreated):
+		case i == 0 || s.podCreated.After(known.podCreated): // A new pod starts without restarts.
 			known = scrape{time: s.podCreated, podCreated: s.podCreated}
-		case s.podCreated.Before(known.podCreated):
+		case s.podCreated.Before(known.podCreated): // a late scrape of the previous pod of that name
 			continue
 		}
-		restarted := s.restarts > known.restarts || !s.hasRestarts && !known.oomKilled
-		isKill := s.oomKilled && restarted && s.terminated.IsZero() || s.endedByOOM && s.podFailed && !known.podFailed
-		if isKill && s.time.After(after) {
+		// Without a restart counter, only the first appearance of the reason OOMKilled shows a restart.
+		restarted := s.restarts > known.restarts || (!s.hasRestarts && !known.oomKilled)
+		restartedByKill := s.oomKilled && restarted && s.terminated.IsZero()
+		failedByKill := s.endedByOOM && s.podFailed && !known.podFailed
+		if (restartedByKill || failedByKill) && s.time.After(after) {
 			kills = append(kills, undatedKill{earlier(known.time.Add(time.Second), s.time), s.time})
 		}
 		known.time, known.oomKilled = s.time, s.oomKilled
@@ -300,9 +313,9 @@ func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amoun
 		return sizing.Amount{}
 	}
 	inForce := scrapes[0].memory
-	// If the kill was before the first scrape, the limit of that scrape counts only for a new pod that no agent can have raised since. That
-	// is so if the service had no stored size, or if the pod is smaller than its service. In the second case the pod has had no more than
-	// it shows, and a kill without a limit would count at the service's higher one.
+	// If the kill was before the first scrape, an agent may have raised the limit in between. So the limit of that scrape counts only for a
+	// new pod, and only in two cases. Either the service has no stored size, so that no agent can have raised the pod. Or the pod is
+	// smaller than its service: it then has had no more than it shows, and a kill without a limit would count at the service's higher one.
 	first := scrapes[0]
 	isNew := first.time.Sub(first.podCreated) <= maxScrapeDelay
 	mayBeRaised := stored.Size.Replicas > 0 && first.memory.Limit >= stored.Limits.MemoryBytes
@@ -318,13 +331,16 @@ func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amoun
 			inForce = s.memory
 		}
 	}
+	// In a pod with one container, the limit of the pod's cgroup is what the kernel has enforced. It counts if it is clearly below the
+	// spec.
 	if limit := t.cgroupLimit(scrapes, killed); t.alone && limit > 0 && float64(limit) < 0.99*float64(inForce.Limit) {
 		inForce = sizing.Amount{Request: min(inForce.Request, limit), Limit: limit}
 	}
 	return sizing.Amount{Request: kube.WithoutNudges(inForce.Request), Limit: kube.WithoutNudges(inForce.Limit)}
 }
 
-// wasRaisedAfter reports whether the spec of a killed pod has got a limit only after the last scrape before the kill.
+// wasRaisedAfter reports whether the pod's spec had less than the given limit, and the first scrape that shows it raised to that limit is
+// after the kill.
 func (t *timeline) wasRaisedAfter(killed time.Time, limit int64) bool {
 	scrapes := t.scrapesOfPod(killed)
 	for i, s := range slices.Backward(scrapes) {
@@ -367,9 +383,10 @@ func (t *timeline) resizeTookEffect(before, after *scrape, killed time.Time, sto
 		return true
 	case after.time.After(killed): // the scrapes cannot tell which came first, but the agent's report can
 		reported := stored.Limits.MemoryBytes == kube.WithoutNudges(after.memory.Limit) && stored.Time.After(before.time) && stored.Time.Before(killed.Add(-killDelay))
+		// The container must have been running, and this kill must be its only exit between the scrapes.
 		return reported && !before.down && after.exits() <= before.exits()+1
 	case after.memory.Limit < before.memory.Limit, after.memory.Limit != kube.WithoutNudges(after.memory.Limit):
-		return true
+		return true // In doubt the lower limit counts. And a nudge is made while the container runs, so it takes effect.
 	default: // without a nudge, the container must have been running
 		return !before.down && after.exits() == before.exits() && after.terminated.Equal(before.terminated)
 	}
@@ -387,6 +404,7 @@ func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) boo
 	if t.alone {
 		own = slices.Concat(t.usage, t.podPeak, t.podLimit)
 	}
+	// Look for a value above the old limit and within the new one, each with a tolerance of 1 %.
 	if anyBetween(own, before.time, before.memory.Limit+before.memory.Limit/100, after.memory.Limit+after.memory.Limit/100) {
 		return after.memory.Limit > before.memory.Limit
 	}
@@ -398,6 +416,7 @@ func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) boo
 
 // cgroupLimit returns the limit of the pod's cgroup if cAdvisor shows it, and otherwise 0. Soon after a resize it may be stale.
 func (t *timeline) cgroupLimit(scrapes []*scrape, killed time.Time) int64 {
+	// resized is the scrape that shows the last resize before the kill, and firstKill the first OOM kill after that.
 	var resized, firstKill time.Time
 	for i, s := range scrapes {
 		if i > 0 && s.memory.Limit != scrapes[i-1].memory.Limit && scrapes[i-1].time.Before(killed) {

@@ -22,6 +22,9 @@ import (
 // This file has the reader of usage, and its queries about memory. Recent usage is stored as samples, one for each container and interval.
 // Older usage is stored as slots, each of which sums up ten minutes of a service (see history.go). The variable use holds the answers of
 // the queries, by name.
+//
+// A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. In the queries, $container and $pod stand
+// for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, and $window is how far back a value looks.
 
 // samplesAtOnce is how much time one round of queries for samples covers at most.
 const samplesAtOnce = 5 * time.Minute
@@ -48,12 +51,14 @@ type gauges struct {
 	step   time.Duration
 }
 
+// recent returns a window that covers a step, and has at least one scrape.
 func (g gauges) recent() string { return promDuration(max(g.step, g.scrape.lastScrape())) }
 
 func (g gauges) newest(series string) string {
 	return fmt.Sprintf("max by ($container) (last_over_time(%s[%s]))", series, g.recent())
 }
 
+// highest returns a query for the peak within each step. If a step may have no scrape, the last value before it stands in.
 func (g gauges) highest(series string) string {
 	if g.step >= g.scrape.lastScrape() {
 		return fmt.Sprintf("max by ($container) (max_over_time(%s[$step]))", series)
@@ -83,7 +88,8 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 	return map[string]string{
 		model.MetricCPU: cpuQuery(scrape),
 
-		// Without the series of active files, shared memory counts as page cache. Without anonymous memory, a part of the cache counts here.
+		// The fallbacks for missing series are, in this order: the working set less the active files, anonymous memory (rss) alone, and the
+		// working set. With the second, shared memory counts as page cache. With the third, a part of the cache counts as usage.
 		model.MetricMemory: fmt.Sprintf("%[1]s or (%[2]s - min by ($container) (min_over_time(%[3]s[%[4]s]))) > 0 or %[5]s > 0 or %[2]s",
 			usual[model.MetricMemory], highest(workingSet), activeCache, g.recent(), highest(rss)),
 		totalMemory:        fmt.Sprintf("%s or %s + %s", usual[totalMemory], highest("container_memory_cache{$real}"), newest(rss)),
@@ -114,15 +120,15 @@ func startingQuery(containers string, age time.Duration, lookback string) string
 type usageReader struct {
 	*Prometheus
 	cursor
-	begin       time.Time
-	stored      map[int64]bool // starts of the slots that need not be read
-	endBackfill func()
-	trends      map[containerID]kube.MemoryTrend
-	caches      map[containerID]kube.CacheFilter
-	thrashing   map[containerID]kube.ThrashingDetector
-	gapsSent    map[gap]time.Time
-	engines     *engineReader
-	unclaimed   []containerSample // samples of pods that kube-state-metrics has not shown yet
+	begin       time.Time                              // where reading began, to show the progress
+	stored      map[int64]bool                         // starts of the slots that need not be read
+	endBackfill func()                                 // lets the reader of sizes go on, which waits for the history of usage
+	trends      map[containerID]kube.MemoryTrend       // to see that a container nears its limit
+	caches      map[containerID]kube.CacheFilter       // to drop samples of the page cache that say nothing new
+	thrashing   map[containerID]kube.ThrashingDetector // to see that a container keeps reading the same data from disk
+	gapsSent    map[gap]time.Time                      // when the server was last told that a metric of a service is unknown
+	engines     *engineReader                          // reads the memory settings of programs such as a JVM
+	unclaimed   []containerSample                      // samples of pods that kube-state-metrics has not shown yet
 }
 
 type containerSample struct {
@@ -156,7 +162,7 @@ func (r *usageReader) skipStored() {
 	}
 }
 
-// fleetOf returns the services between two times. The other reader has usually just read them.
+// fleetOf returns the fleet between two times. The reader of sizes has usually just read it, and left it in the catalog.
 func (r *usageReader) fleetOf(ctx context.Context, from, to time.Time) (*fleet, error) {
 	if f := r.catalog.getPresent(); from.After(f.from.Add(-minLookback)) && to.Sub(f.to) <= r.Interval {
 		return f, nil
@@ -206,6 +212,7 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	}
 	samples, unclaimed := f.samples(use, r.unclaimed)
 	samples = slices.Concat(gaps, samples, crashes)
+	// Only the last round of a poll has reached the present. Warnings about a container's memory in earlier rounds are outdated.
 	if to.Equal(now) {
 		if err := f.checkUsage(slices.Concat(use[model.MetricCPU], use[model.MetricMemory])); err != nil {
 			return err
@@ -217,6 +224,7 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	}
 	gapsStored()
 	r.trends, r.thrashing, r.caches = trends, thrashing, caches
+	// Give up on the samples of a pod that kube-state-metrics should have shown by now.
 	r.unclaimed = slices.DeleteFunc(unclaimed, func(s containerSample) bool { return to.Sub(s.Timestamp.Time()) > f.scrape.lastScrape()+r.Interval })
 	r.advance(to)
 	return nil
@@ -230,7 +238,8 @@ func (r *usageReader) askForSamples(ctx context.Context, span promapi.Range, scr
 		delete(queries, name)
 	}
 	maps.Copy(queries, usualMemoryQueries(cmp.Or(scrape, scrapeInterval(time.Minute)), span.Step))
-	if !r.catalog.anyStored(r.catalog.isForeign) { // Only the services of another source need it.
+	// Unknown throttling is normally reported by a label. The query is needed only for services whose labels another source writes.
+	if !r.catalog.anyStored(r.catalog.isForeign) {
 		delete(queries, unknownThrottling)
 	}
 	use, err := r.ask(ctx, queries, span, scrape.lookback())
@@ -244,6 +253,7 @@ func (r *usageReader) askForSamples(ctx context.Context, span promapi.Range, scr
 func (f *fleet) checkUsage(usage prommodel.Matrix) error {
 	hasReplicas := slices.ContainsFunc(slices.Collect(maps.Values(f.workloads)), func(w *workload) bool { return w.Replicas > 0 })
 	switch {
+	// kube-state-metrics shows no pods, and either does not answer at all, or should show some because containers are running.
 	case len(f.pods) == 0 && (len(f.clusters) == 0 || hasReplicas && len(usage) > 0):
 		return errNoPods
 	case !slices.ContainsFunc(slices.Collect(maps.Values(f.pods)), func(p *pod) bool { return p.live }):
@@ -301,6 +311,8 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 		service *service
 		time    prommodel.Time
 	}
+	// Count the replicas of each step that have not just started. completeCPU scales up the CPU of a replica that ran for only a part of
+	// the slot, unless it ran briefly and such older replicas show the service's usage better. It returns false if a replica did not run.
 	older := map[step]int{} // replicas that have not just started; the runs of a job do not stand in for each other
 	for key, used := range values {
 		_, hasMean := used[model.MetricCPU]
@@ -316,6 +328,7 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 			continue
 		}
 		start := key.time.Time().Add(-recommender.SlotLength).Unix()
+		// The usage of a DaemonSet's node pool also counts for the service of the whole DaemonSet.
 		for _, s := range service.withWhole() {
 			if slots[s.Name] == nil {
 				slots[s.Name] = map[int64]*recommender.Slot{}

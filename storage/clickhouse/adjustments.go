@@ -17,6 +17,9 @@ import (
 // A source reports that a service's memory went from 1 GiB to 2 GiB, but not why. So Tidemark stores each target (the size that it tells an
 // agent to apply) together with its cause, and later matches the reported changes with those targets. Without that, a raise by Tidemark
 // would look like a raise by a person, and that would lift the caps on further raises.
+//
+// A service is one container of a workload, a source is a program that reports its size, and an agent is one that resizes its pods.
+// Temporary CPU is added for a surge of load and taken back later. The lasting CPU is the amount without that part.
 
 const adjustmentsTable = "service_recommendation_adjustments"
 
@@ -48,8 +51,9 @@ func (db *DB) saveAdjustments(ctx context.Context, changes []model.Change) error
 	return db.insertOptional(ctx, adjustmentsTable, columns, rows)
 }
 
-// checkCPUCauses tests whether the table of adjustments can be read, and records in h if it cannot. It is for services whose CPU is about
-// to change for the first time: they have no changes yet for which readTargets would read the table.
+// checkCPUCauses tests whether the table of adjustments can be read, and records a failure in h, the histories that are being read. It is
+// for services that are short of CPU, and whose CPU may be about to change for the first time. They have no changes yet, so readTargets
+// would not read the table, and nobody would notice that it cannot be used.
 func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -57,7 +61,8 @@ func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []strin
 	return db.tolerateRead(h, adjustmentsTable, db.scan(ctx, "SELECT lasting_target_limit FROM "+db.table(adjustmentsTable)+" LIMIT 0", func() {}))
 }
 
-// hasNewChanges reports whether the list has changes that still need their causes. The first size and the cached changes need none.
+// hasNewChanges reports whether the list has changes that still need their causes. The first size and the cached changes need none. A
+// changeList has the past sizes of one service, oldest first, and lastCached is the index of the last one that came from a cache.
 func (l *changeList) hasNewChanges() bool { return len(l.changes) > l.lastCached+1 }
 
 // readTargets reads the targets that agents were given from a time on, and adds them to the lists. If the table cannot be read, the
@@ -71,8 +76,10 @@ func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList
 		revision         proto.ColInt64
 		resource         proto.ColUInt8
 		cause            = new(proto.ColStr).LowCardinality()
-		requests, limits [3]proto.ColUInt64
+		requests, limits [3]proto.ColUInt64 // current, target, and the lasting part of the target
 	)
+	// The query returns each service as its position in lists, and each resource as its place in size.Resources, counted from 1. A revision
+	// is the time of the recommendation in microseconds. A row with a lasting amount but no cause only keeps temporary CPU, and is skipped.
 	sql := fmt.Sprintf(`%s, revision, CAST(indexOf(['cpu', 'memory', 'replicas'], resource), 'UInt8') AS place_of_resource, cause,
 			current_request, current_limit, target_request, target_limit, lasting_target_request, lasting_target_limit
 		FROM %s WHERE service IN names AND written_at >= toDateTime(%d) AND place_of_resource > 0 AND (cause != '' OR lasting_target_request = 0)`,
@@ -92,6 +99,7 @@ func (db *DB) readTargets(ctx context.Context, h *histories, lists []*changeList
 		return nil // The latest targets may not have been stored.
 	}
 	complete := db.targetsCompleteAfter(ctx)
+	// The targets from before from have not been read, so the lists are complete only after that time.
 	if !complete.IsZero() && complete.Before(from) {
 		complete = from
 	}
@@ -134,7 +142,7 @@ func (db *DB) targetsWarning() []string {
 }
 
 func (db *DB) readTargetsComplete(ctx context.Context) (time.Time, error) {
-	// These are two queries because each shard runs a subquery on its own rows; see shardSettings.
+	// These are two queries because on sharded tables a subquery would see only the rows of each shard.
 	var upgrade uint32
 	sql := fmt.Sprintf("SELECT toUInt32(min(applied_at)) FROM %s WHERE version = %d", db.table("schema_migrations"), targetsMigration)
 	if err := db.scanOne(ctx, sql, &upgrade); err != nil {
@@ -152,17 +160,19 @@ func (db *DB) readTargetsComplete(ctx context.Context) (time.Time, error) {
 	return time.Unix(1, 0), nil
 }
 
-// addCauses matches the new changes with the targets that have been read, and sets their causes. It leaves l.causes as it was after the
-// last old change (see countOld), because the cache of condensed history continues from there.
+// addCauses matches the new changes with the targets that have been read, and sets their causes.
+//
+// l.causes is the state of that matching. The changes that are older than about nine days are cached together with that state, and later
+// reads continue from there. So l.causes advances only over those old changes, and a copy of it handles the recent ones.
 func (l *changeList) addCauses() {
 	byTime := func(a, b follow.Target) int { return a.Time.Compare(b.Time) }
 	for _, targets := range l.targets.ByResource {
 		slices.SortFunc(targets.ForAgents, byTime)
 		slices.SortFunc(targets.Recommended, byTime)
 	}
-	last := max(l.lastCached, l.countOld()-1)
-	l.causes.Add(l.changes[l.lastCached:last+1], &l.targets)
-	later := l.causes
-	later.Add(l.changes[last:], &l.targets)
+	lastOld := max(l.lastCached, l.countOld()-1)
+	l.causes.Add(l.changes[l.lastCached:lastOld+1], &l.targets)
+	recentCauses := l.causes
+	recentCauses.Add(l.changes[lastOld:], &l.targets)
 	l.targets = model.Targets{}
 }

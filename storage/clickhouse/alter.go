@@ -38,7 +38,7 @@ func (db *DB) changeSchema(ctx context.Context, statements ...string) error {
 			if errors.Is(err, errAlterPending) {
 				return nil, fmt.Errorf("%w: see system.replication_queue, and apply again", err)
 			}
-			return nil, backoff.Permanent(err)
+			return nil, backoff.Permanent(err) // No other error is retried. Permanent(nil) is nil.
 		}, backoff.WithBackOff(delays), backoff.WithMaxElapsedTime(alterRetryTime))
 		if err != nil {
 			return backoff.LastError(err)
@@ -49,7 +49,7 @@ func (db *DB) changeSchema(ctx context.Context, statements ...string) error {
 
 // waitForReplicas returns the setting that makes an ALTER wait for the replicas. On ClickHouse Cloud, the idle services of a warehouse
 // count as replicas, so there the ALTER waits only for active replicas. Elsewhere it waits for all, because ReplicatedMergeTree supports
-// waiting for the active ones only from version 26.10 on.
+// waiting for the active ones only from version 26.10 on. l describes the ClickHouse installation.
 func waitForReplicas(l *layout) chgo.Settings {
 	const allReplicas, activeReplicas = 2, 3
 	if l.isCloud {
@@ -61,15 +61,15 @@ func waitForReplicas(l *layout) chgo.Settings {
 // addition splits a statement that adds a column or a projection into its table and its command.
 var addition = regexp.MustCompile(`^(?:--.*\n)*ALTER TABLE (.+) (ADD (?:COLUMN|PROJECTION) IF NOT EXISTS(?s:.+))$`)
 
-// combineAdditions turns adjacent statements that add columns or projections into one for each table. Settings and mutations keep
-// their own statements, because a Replicated database refuses an ALTER that mixes these kinds. The migrations themselves stay as they
-// were released.
+// combineAdditions turns adjacent statements that add columns or projections into one for each table. Settings and mutations keep their own
+// statements, because a Replicated database refuses an ALTER that mixes these kinds. The migrations themselves stay as they were released.
+// Each ALTER waits for the replicas, so fewer of them finish sooner.
 func combineAdditions(statements []string) (combined []string) {
 	positions := map[string]int{} // for each table, the index of its statement in combined
 	for _, statement := range statements {
 		match := addition.FindStringSubmatch(statement)
 		if match == nil {
-			clear(positions)
+			clear(positions) // A later addition must not move before this statement, on which it may depend.
 			combined = append(combined, statement)
 			continue
 		}

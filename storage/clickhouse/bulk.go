@@ -20,7 +20,7 @@ const pingAfter = time.Second
 // connection is one of the maxConnections entries of the pool DB.idle. It is opened when it is first needed.
 type connection struct {
 	client  *ch.Client // nil if it is not open
-	replica *replica
+	replica *replica   // the ClickHouse server that it leads to
 	used    time.Time
 }
 
@@ -31,7 +31,8 @@ func (db *DB) query(ctx context.Context, sql string, read func(i int), columns .
 	for i, column := range columns {
 		results[i].Data = column
 	}
-	// The SQL comment tells the embedded engine that an empty result needs no column names, which saves it a second query.
+	// The SQL comment is for the ClickHouse that Tidemark can run inside its own process. It says that an empty result needs no column
+	// names, which saves that ClickHouse a second query. Other servers ignore it.
 	return db.doBulk(ctx, ch.Query{Body: sql + " -- rows or nothing", Result: results, OnResult: func(_ context.Context, block proto.Block) error {
 		for i := range block.Rows {
 			read(i)
@@ -48,7 +49,8 @@ func (db *DB) insert(ctx context.Context, table string, rows proto.Input) error 
 	return db.doBulk(ctx, ch.Query{Body: "INSERT INTO " + db.table(table) + rows.Columns() + " VALUES", Input: rows})
 }
 
-// doBulk runs a query on a connection of its own.
+// doBulk runs a query on a connection of its own. db.call supplies l, whose settings every query needs on this kind of ClickHouse
+// installation, and translates the error.
 func (db *DB) doBulk(ctx context.Context, query ch.Query) error {
 	return db.call(ctx, func(ctx context.Context, l *layout) error {
 		c, err := db.acquire(ctx)
@@ -59,11 +61,11 @@ func (db *DB) doBulk(ctx context.Context, query ch.Query) error {
 		for name, value := range l.settings {
 			query.Settings = append(query.Settings, ch.Setting{Key: name, Value: fmt.Sprint(value), Important: true})
 		}
-		client := c.client // as c changes below
+		client := c.client // a copy for the function below, which may run while c.client is set to nil
 		// Close the connection when the context ends. Otherwise the query would end only when the server next sends something.
 		stop := context.AfterFunc(ctx, func() { _ = client.Close() })
 		err = client.Do(ctx, query)
-		if !stop() || err != nil {
+		if !stop() || err != nil { // The context has ended, or the query has failed.
 			_ = client.Close() // parts of the answer may still be on their way
 			c.client = nil
 		}
@@ -75,13 +77,13 @@ func (db *DB) doBulk(ctx context.Context, query ch.Query) error {
 
 // acquire takes a connection from the pool, and opens it if necessary. The caller must send it back to db.idle.
 func (db *DB) acquire(ctx context.Context) (c connection, err error) {
-	var open bool
+	var isPoolOpen bool
 	select {
 	case <-ctx.Done():
 		return c, ctx.Err()
-	case c, open = <-db.idle:
+	case c, isPoolOpen = <-db.idle:
 	}
-	if !open {
+	if !isPoolOpen {
 		return c, net.ErrClosed
 	}
 	if c.client != nil && c.isStale(ctx) {
@@ -93,7 +95,7 @@ func (db *DB) acquire(ctx context.Context) (c connection, err error) {
 		c.replica = db.replica.Load()
 	}
 	if err != nil {
-		db.idle <- connection{}
+		db.idle <- connection{} // The pool must keep its number of entries.
 	}
 	return c, err
 }

@@ -16,11 +16,14 @@ import (
 
 // This file implements `tidemark schema check`. It looks for problems with the ClickHouse server, the tables, the user's grants and the
 // rows that others write. Most checks pass each problem that they find to a function addProblem, and return an error only if a query fails.
+//
+// Programs write samples (raw measurements) and sizes of services, each of which is one container of a workload. Materialized views sum up
+// the samples as usage, in slots of ten minutes.
 
 // StaleAfter is how old the newest usage may be: a slot of ten minutes, and some time for samples to arrive.
 const StaleAfter = 25 * time.Minute
 
-// nameAndType matches the definition of a column in a migration.
+// nameAndType matches the definition of a column in a migration. The expected columns are parsed from the SQL of the migrations.
 const nameAndType = `([a-z_]+) +(\w+(?:\((?:[^()]|\(.*?\))*\))?)`
 
 var (
@@ -31,9 +34,12 @@ var (
 
 // Check returns everything that is wrong with the tables, each problem in a sentence with its remedy. It fails if ClickHouse
 // does not answer.
+//
+// It checks the server, the version of the tables, their columns and grants, and at last their rows. It returns early where a problem would
+// make the later checks fail too. An error that wraps ErrSetup means that a table or a grant is missing, and becomes a problem.
 func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err error) {
 	addProblem := func(format string, values ...any) { problems = append(problems, fmt.Sprintf(format, values...)) }
-	ctx = withoutCatchUp(ctx)
+	ctx = withoutCatchUp(ctx) // Do not wait for a replica that lags behind.
 	found, err := db.inspect(ctx)
 	if err != nil {
 		return nil, err
@@ -76,9 +82,11 @@ func (db *DB) Check(ctx context.Context, schema Schema) (problems []string, err 
 	if !complete {
 		return slices.Compact(problems), nil // A missing database or grant gives the same message for every table.
 	}
+	// The view has its first definition again, although later migrations have changed it.
 	if found.hasRevertedSignals() {
 		addProblem("recommendation_signals_view ignores %s: run `tidemark schema apply`", model.MetricMemoryNearLimit)
 	}
+	// These are the settings, such as the retention, in which the tables differ from schema.
 	for _, change := range found.changes(schema) {
 		addProblem("%s: run `tidemark schema apply` with the same flags", change.problem)
 	}
@@ -189,6 +197,7 @@ func (db *DB) checkTable(ctx context.Context, table string) error {
 			return err
 		}
 	}
+	// readers and writers are sets of roles. If Tidemark's server writes the table, an insert of no rows tests that grant.
 	if described.writers&roleServer == 0 {
 		return nil
 	}
@@ -253,6 +262,8 @@ func (db *DB) checkWriters(ctx context.Context, addProblem func(string, ...any))
 	if err != nil {
 		return err
 	}
+	// A counter never decreases, so its values are in the same order whether they are sorted by time or by value. Fewer than 20 samples
+	// could be so by chance.
 	sql = fmt.Sprintf(`SELECT service FROM %s WHERE slot >= now() - INTERVAL 1 HOUR AND metric_name = '%s' GROUP BY service, replica
 		HAVING count() >= 20 AND min(value) > 0 AND arraySort(groupArray((ts, value))).2 = arraySort(groupArray(value)) ORDER BY service LIMIT 1`,
 		db.table("prometheus_metrics"), model.MetricThrottled)

@@ -13,7 +13,8 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Each component (a source of data or an agent) regularly reports its problems and warnings. This file stores and reads those reports.
+// A component is one of Tidemark's programs besides the server: a source, which reports usage and sizes, or an agent, which resizes pods.
+// Each regularly reports its problems and warnings. This file stores and reads those reports.
 
 const componentColumns = "name, problems, warnings, stopped, reported_at, component_kind, component_public_name"
 
@@ -24,7 +25,9 @@ func (db *DB) SaveComponent(ctx context.Context, c *tidemarkv1.Component) error 
 		reported = c.GetReportTime().AsTime()
 	}
 	rows := [][]any{{c.GetName(), c.GetProblems(), c.GetWarnings(), c.GetStopped(), reported, c.GetKind().String(), c.GetPublicName()}}
-	if c.GetStopped() { // The component waits for this insert before it exits, so it must not wait for other reports.
+	// Reports are normally collected, and several are inserted at once. But a component that stops waits for this insert before it exits,
+	// so its last report is inserted at once.
+	if c.GetStopped() {
 		return db.insertReports(ctx, rows)
 	}
 	return db.componentWriter.Write(ctx, gather.Call[[]any]{Items: rows, Weight: 1})
@@ -69,6 +72,7 @@ func (db *DB) readComponents(ctx context.Context, clauses string) ([]*tidemarkv1
 	return components, err
 }
 
+// validProblems makes texts valid UTF-8 and shortens them, as any program may have written the rows.
 func validProblems(texts []string) []string {
 	var valid []string
 	for _, text := range texts {

@@ -18,6 +18,10 @@ import (
 // The cutoff is the time that separates old rows from recent ones. An entry of the cache is used only while the tables still have the old
 // rows that it was made from. sizes.go checks that with a checksum, and signals.go with a count. So a size or a signal with an old date
 // counts at once when it is written or deleted. Only details, such as limits, that are added to an old size wait for the next day.
+//
+// A service is one container of a workload, an evaluation computes its recommendation, and a signal is an event such as an OOM kill. A size
+// is stored as a row of service_allocations (an allocation), with its limits in a row of details. A changeList is the list of a service's
+// sizes that is built from those rows.
 
 const (
 	// condensedLifetime is how long an entry is used, which is also how often the cutoff moves.
@@ -27,7 +31,7 @@ const (
 	minSizesToCache   = 32
 	minSignalsToCache = 256
 	// maxTimeAhead is how far a row may be dated after its arrival. A service is not cached while it has rows from a clock that was further
-	// ahead, because the query for recent rows would miss them; see sizeQuery.textsFrom.
+	// ahead, because the query for recent rows would miss them.
 	maxTimeAhead = 24 * time.Hour
 )
 
@@ -44,7 +48,7 @@ func sizesCutoff(service string, now time.Time) time.Time {
 type condensedCache[T any] struct {
 	mu      sync.Mutex
 	entries map[string]condensedEntry[T]
-	purged  time.Time
+	purged  time.Time // the cutoff at which outdated entries were last removed
 }
 
 type condensedEntry[T any] struct {
@@ -85,10 +89,10 @@ func (c *condensedCache[T]) put(service string, cutoff time.Time, value *T) {
 type condensedSizes struct {
 	checksum uint64 // of the old rows of service_allocations
 	changes  []recommender.Change
-	original recommender.Change
-	releases []recommender.RunningReleases
-	causes   model.Causes
-	details  []details // the last details before the cutoff, which later sizes may inherit
+	original recommender.Change            // the size that the workload's owner had set before the changes
+	releases []recommender.RunningReleases // which versions of the pod template ran when
+	causes   model.Causes                  // the state of matching changes with the recommendations that caused them
+	details  []details                     // the last details before the cutoff, which later sizes may inherit
 }
 
 // maxCondensedChanges limits the size of an entry. Only a service whose memory changes all day has more changes after condensing. It is not
@@ -98,12 +102,12 @@ const maxCondensedChanges = 256
 // condense thins out the old changes of a list, if there are many. rows are all the rows that the list was made from. It returns the entry
 // for the cache, or nil if the service is not to be cached.
 func (l *changeList) condense(rows sizeRows) *condensedSizes {
-	recent, count := rows.from(sizesCutoff(l.service, l.now)), l.countOld()
-	if len(rows.allocations)-len(recent.allocations) < minSizesToCache || count == 0 {
+	recent, oldChanges := rows.from(sizesCutoff(l.service, l.now)), l.countOld()
+	if len(rows.allocations)-len(recent.allocations) < minSizesToCache || oldChanges == 0 {
 		return nil
 	}
-	condensed := slices.Clip(recommender.Condense(l.changes[:count]))
-	l.changes = slices.Concat(condensed, l.changes[count:])
+	condensed := slices.Clip(recommender.Condense(l.changes[:oldChanges]))
+	l.changes = slices.Concat(condensed, l.changes[oldChanges:])
 	if len(condensed) > maxCondensedChanges {
 		return nil
 	}
@@ -111,6 +115,7 @@ func (l *changeList) condense(rows sizeRows) *condensedSizes {
 		return nil
 	}
 	earlier := rows.details[:len(rows.details)-len(recent.details)]
+	// This is the number of entries before the cutoff.
 	releases := countWhile(l.releases, func(r recommender.RunningReleases) bool { return r.Time.Before(sizesCutoff(l.service, l.now)) })
 	return &condensedSizes{
 		checksum: l.checksumBefore(recent), changes: slices.Clone(condensed), original: l.original, causes: l.causes,

@@ -10,8 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// A conflict means that several workloads map to the name of one service. Its text is stored with the service's size. If the conflict is
-// between two sources, the table service_conflicts also says which component has found it: the reporter.
+// A service is one container of a workload, and is known by its name. A conflict means that several workloads map to the same name. A text
+// that describes the conflict is stored with the service's size. If the workloads are reported by two different programs (sources), the
+// table service_conflicts also says which program has found the conflict: the reporter.
+//
+// That table is optional. If it is missing or forbidden, insertOptional and tolerate record that and return no error.
 
 // saveReporters stores the reporter of each conflict. It is called before the sizes are stored, so that a reader who sees a conflict also
 // sees its reporter.
@@ -40,6 +43,7 @@ func (db *DB) readReporters(ctx context.Context, services []model.Service) error
 	sql := fmt.Sprintf("SELECT service, conflict, reporter FROM %s FINAL WHERE %s",
 		db.table("service_conflicts"), oneOf(slices.Sorted(maps.Keys(inConflict))))
 	err := db.scan(ctx, sql, func() {
+		// A row with another text is about an earlier conflict of the service.
 		if s := inConflict[service]; s != nil && s.Conflict == conflict {
 			s.ConflictReporter = model.ValidText(reporter, model.MaxNameLength)
 		}

@@ -16,8 +16,8 @@ type Damage struct {
 	dropClauses string // SQL that drops the parts with a suffix such as _try1, which DROP DETACHED PARTITION skips
 }
 
-// LosesSizesOrSignals reports whether the table holds rows that can forbid a scale-down, such as past OOM kills. Without the lost rows, a
-// service might be scaled down wrongly.
+// LosesSizesOrSignals reports whether the table holds rows that can forbid a scale-down, such as past sizes or OOM kills. Without the lost
+// rows, a workload might be scaled down wrongly.
 func (d Damage) LosesSizesOrSignals() bool { return findTable(d.Table).is(forbidsScaleDown) }
 
 // String returns the cause and the remedy in one line.
@@ -33,7 +33,9 @@ func (d Damage) String() string {
 
 // Damage lists the tables that have broken parts on the connected server.
 func (db *DB) Damage(ctx context.Context) ([]Damage, error) {
+	// With shards, the rows are in a second database, and the first has only Distributed tables.
 	databases := []string{db.config.Database, Schema{Database: db.config.Database, Sharded: true}.localDatabase()}
+	// First list all broken parts. Usually there are none, and the second query, which needs more grants, is not run.
 	found, err := db.brokenParts(ctx, databases, "false")
 	if err != nil || len(found) == 0 {
 		return found, err
@@ -50,10 +52,11 @@ func (db *DB) Damage(ctx context.Context) ([]Damage, error) {
 	if lost, err := db.brokenParts(ctx, databases, isFetched); !errors.Is(err, errForbidden) {
 		return lost, err
 	}
-	return found, nil // Only the roles for a cluster may read system.parts and system.replicas.
+	// The user may not read system.parts and system.replicas, which are granted only on a cluster. So all broken parts count as lost.
+	return found, nil
 }
 
-// brokenParts lists the broken parts by table, apart from those that meet a condition.
+// brokenParts lists the broken parts by table. It leaves out the parts that meet the SQL condition isHarmless.
 func (db *DB) brokenParts(ctx context.Context, databases []string, isHarmless string) ([]Damage, error) {
 	sql := fmt.Sprintf(`SELECT database, table, count(),
 			arrayStringConcat(arraySort(groupArrayIf(concat(', DROP DETACHED PART \'', name, '\''), match(name, '^[\\w-]+_try\\d+$'))))
@@ -65,6 +68,7 @@ func (db *DB) brokenParts(ctx context.Context, databases []string, isHarmless st
 	return found, err
 }
 
+// checkParts is the step of `tidemark schema check` that reports broken parts.
 func (db *DB) checkParts(ctx context.Context, addProblem func(string, ...any)) error {
 	found, err := db.Damage(ctx)
 	if errors.Is(err, errForbidden) {

@@ -25,7 +25,8 @@ import (
 )
 
 const (
-	maxConnections = 12 // The server's two workers use up to ten, and an OOM kill must not wait for a connection.
+	// Tidemark's server reads with two workers, which use up to ten connections. Storing an OOM kill must not wait for one.
+	maxConnections = 12 // for each of the two client libraries
 	dialTimeout    = 5 * time.Second
 	queryTimeout   = time.Minute // of a query whose context has no deadline
 	loginDatabase  = "system"    // exists before Tidemark's database does
@@ -53,36 +54,39 @@ type Config struct {
 type DB struct {
 	config        Config
 	tls           *tls.Config
-	settings      chgo.Settings // from a DSN
-	replica       atomic.Pointer[replica]
-	pool          driver.Conn
-	idle          chan connection     // the unused connections for bulk queries, of maxConnections in all; some are not open
-	killLock      *semaphore.Weighted // held from looking up an OOM kill until it is stored
-	reportQueries *semaphore.Weighted // see maxReportQueries
+	settings      chgo.Settings           // from a DSN
+	replica       atomic.Pointer[replica] // the ClickHouse server that is in use
+	pool          driver.Conn             // the connections for ordinary queries
+	idle          chan connection         // the unused connections for bulk queries, of maxConnections in all; some are not open
+	killLock      *semaphore.Weighted     // held from looking up an OOM kill until it is stored
+	reportQueries *semaphore.Weighted     // keeps slow queries for reports from taking all connections
 
 	// These combine the inserts of concurrent callers.
 	usageWriter     *gather.Writer[[]model.Sample]
 	componentWriter *gather.Writer[[]any]
 
-	states   sharedStates                  // see Poll
-	prefetch atomic.Pointer[usagePrefetch] // see Prefetch
-	deferred deferredRows                  // see RescuesFirst
+	states   sharedStates                  // by which a Poll tells whether a table has changed
+	prefetch atomic.Pointer[usagePrefetch] // usage that is read ahead while an OOM kill is being stored
+	deferred deferredRows                  // urgent raises of memory (rescues) whose limits and causes are not stored yet
 
-	// These cache a condensed form of the old sizes and signals of each service; see condensed.go.
+	// These cache the few old sizes and signals (events such as OOM kills) that still matter for each service (one container of a
+	// workload).
 	condensedSizes   condensedCache[condensedSizes]
 	condensedSignals condensedCache[condensedSignals]
 
-	targetsComplete        atomic.Pointer[time.Time] // see targetsCompleteAfter
-	targetsCompleteFailure atomic.Pointer[error]     // why targetsCompleteAfter has last failed
+	// A target is a size that Tidemark has asked to be applied. Old versions of the tables did not store all of them.
+	targetsComplete        atomic.Pointer[time.Time] // the time after which no target is missing, once it has been read
+	targetsCompleteFailure atomic.Pointer[error]     // why reading that time has last failed
 
+	// supersedeFailure is why the repair of sizes that are dated in the future has failed in the latest poll, if it has.
 	supersedeFailure atomic.Pointer[error] // why supersedeFuture has failed in the latest poll, if it has
 
 	failingTables sync.Map // optional tables that are missing or forbidden, by name; see tolerate
 	failedReads   sync.Map // optional tables for which a read of histories has failed, by name; see tolerateRead
 
-	onLag           atomic.Pointer[func()]
-	skippedReplicas atomic.Int64    // see leaveIfBroken
-	lifetime        context.Context // ends with Close
+	onLag           atomic.Pointer[func()] // called when the replica is found to lack rows
+	skippedReplicas atomic.Int64           // how many broken replicas were given up since one last caught up
+	lifetime        context.Context        // ends with Close
 	endLifetime     context.CancelFunc
 }
 
@@ -157,7 +161,7 @@ func (db *DB) Addresses() []string { return db.config.Addr }
 // Close closes all connections. Queries under way run to their end.
 func (db *DB) Close() error {
 	db.endLifetime()
-	if !db.closeBulk() {
+	if !db.closeBulk() { // Close has been called before.
 		return nil
 	}
 	return db.pool.Close()
@@ -165,6 +169,8 @@ func (db *DB) Close() error {
 
 // call runs a query on the current ClickHouse server, and starts again if another server takes over before the query is sent. It adds a
 // deadline if the context has none. It translates the query's error with explain.
+//
+// query gets the layout, which says whether the tables are replicated or sharded, and has the settings that queries need because of that.
 func (db *DB) call(ctx context.Context, query func(context.Context, *layout) error) (err error) {
 	if err := ctx.Err(); err != nil {
 		return db.explain(err)
@@ -192,10 +198,10 @@ func (db *DB) call(ctx context.Context, query func(context.Context, *layout) err
 		err = cmp.Or(ctx.Err(), context.DeadlineExceeded) // The connection may time out before the context does.
 	}
 	if used != nil && db.isBrokenServer(err, time.Since(began)) {
-		used.leave()
+		used.leave() // The next query connects anew, and may get another server.
 	}
 	if used != nil && isStaleShard(err) {
-		db.tolerateStaleShard(ctx, used)
+		db.tolerateStaleShard(ctx, used) // The next queries read the shard although its replicas lag behind.
 	}
 	return db.explain(err)
 }

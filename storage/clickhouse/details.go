@@ -17,6 +17,10 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// A service is one container of a workload. Rows have up to three times: updated is when the service got the size, as the writer says;
+// arrived is when the row was inserted; and since, which only allocations have, is updated unless that was implausible, and then the time
+// of the insert.
+
 // details is a row of service_allocation_details. A service's size is stored in two tables: service_allocations has its requests and
 // replicas (an allocation), and the details add its limits, its workload, and who has set the size. The two rows share the service,
 // updated_at and the requests. Details are optional.
@@ -29,8 +33,8 @@ type details struct {
 	arrived  int64     // milliseconds
 	requests size.Size // without replicas
 	limits   size.Limits
-	origin   recommender.Origin
-	asleep   bool
+	origin   recommender.Origin // who has set the size, if that is known
+	asleep   bool               // the service has no replicas, but is not deleted
 
 	description *description // nil if it has not been read
 }
@@ -38,7 +42,7 @@ type details struct {
 // description holds the texts of details.
 type description struct {
 	workload         workload
-	source, conflict string
+	source, conflict string // the program that reports the service; the text that says that several workloads have its name
 }
 
 type workload struct{ cluster, namespace, kind, name, container, uid string }
@@ -62,7 +66,7 @@ const (
 	detailTexts = "[cluster, namespace, kind, name, container, uid, source, conflict]"
 )
 
-// detailReader holds a block of details.
+// detailReader holds the columns of one block of a query's result, from which row makes details.
 type detailReader struct {
 	updated, arrived    proto.ColInt64
 	cpu, cpuLimit       proto.ColUInt32
@@ -89,6 +93,7 @@ func (r *detailReader) row(i int) details {
 	if r.known[i] && isInRange { // Limits that are out of range count as unknown.
 		d.limits = size.Limits{Known: true, CPUMillis: limits.CPUMillis, MemoryBytes: limits.MemoryBytes}
 	}
+	// The texts are in the order of detailTexts. A query that does not need them selects an empty array.
 	if t := r.texts.Row(i); len(t) > 0 {
 		d.description = &description{workload{t[0], t[1], t[2], t[3], t[4], t[5]}, t[6], t[7]}
 	}
@@ -106,6 +111,7 @@ func (db *DB) readDetailsWhere(ctx context.Context, where string) (map[string][]
 	return db.readDetailsFrom(ctx, db.table("service_allocation_details")+" WHERE "+where)
 }
 
+// readDetailsFrom is like readDetailsWhere. rows is the SQL after FROM.
 func (db *DB) readDetailsFrom(ctx context.Context, rows string) (map[string][]details, error) {
 	var service proto.ColStr
 	found, reader := map[string][]details{}, newDetailReader()
@@ -185,12 +191,15 @@ func detailsOf(a *allocation, all []details) details {
 	upTo := func(millis int64) []details {
 		return all[:sort.Search(len(all), func(i int) bool { return all[i].updated > millis })]
 	}
+	// Look through the details with the allocation's own time, the last to arrive first.
 	for own := upTo(a.updated); len(own) > 0 && own[len(own)-1].updated == a.updated; own = own[:len(own)-1] {
 		if d := &own[len(own)-1]; d.belongTo(a) {
 			return *d
 		}
 	}
-	earlier := upTo(min(a.since, a.arrived)) // A copy made by supersedeFuture is dated after its arrival.
+	// since is normally not after arrived. The exception is a copy of an allocation that was dated in the future on purpose, to outrank
+	// rows from a clock that was ahead.
+	earlier := upTo(min(a.since, a.arrived))
 	if len(earlier) == 0 {
 		return details{}
 	}

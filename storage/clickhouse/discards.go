@@ -16,6 +16,10 @@ import (
 // When a source has reported wrong data, such as OOM kills that never happened, a person can discard the input of that period. This file
 // stores such discards and applies them. No row is deleted. Reads leave out the discarded rows, and do so before they merge rows or limit
 // their number.
+//
+// A source is a program that reports data about services, each of which is one container of a workload. The input is signals (events such
+// as OOM kills), usage in slots of ten minutes, page cache by the hour, the memory settings of programs such as a JVM, and the advice of an
+// external recommender.
 
 // Extent says which kinds of input a discard covers. Each extent includes the ones before it.
 type Extent int
@@ -32,7 +36,7 @@ type Discard struct {
 	Start, End time.Time
 	Extent     Extent
 
-	discardedAt time.Time
+	discardedAt time.Time // when the person made the discard; zero for OnlySignals
 }
 
 // Discardable counts the input that a discard would cover, and returns the selected services that have such input. Input that has been
@@ -48,13 +52,15 @@ func (db *DB) Discardable(ctx context.Context, d *Discard, selects func(service 
 	within := func(column string) string {
 		return fmt.Sprintf("toUnixTimestamp64Milli(%s) BETWEEN %d AND %d", column, d.Start.UnixMilli(), d.End.UnixMilli())
 	}
+	// The column is the start of a period of so many seconds, so the start of the discard is rounded down to such a period.
 	overlaps := func(column string, seconds int64) string {
 		return fmt.Sprintf("%s BETWEEN toDateTime(%d) AND toDateTime(%d)", column, d.Start.Unix()/seconds*seconds, d.End.Unix())
 	}
+	// Each kind of input is counted if the discard has at least its extent. An item that is in both of its tables counts once.
 	for _, input := range []struct {
 		extent     Extent
 		count      *int64
-		key, where string
+		key, where string // the columns that identify one item of a service, and the condition for the period
 		tables     []string
 	}{
 		{OnlySignals, &counts.Signals, "ts, replica, metric_name", within("ts"), []string{"recommendation_signals"}},
@@ -95,7 +101,8 @@ func (db *DB) Discardable(ctx context.Context, d *Discard, selects func(service 
 // SaveDiscard makes reads leave out the input of services that a discard covers.
 func (db *DB) SaveDiscard(ctx context.Context, services []string, d Discard) error {
 	var periods, details [][]any
-	now := time.Now() // SaveSettings dates reports by this clock too, and readSettings compares the two.
+	// Reports of settings are dated by this clock too, not by ClickHouse's, and a read compares their time with that of the discard.
+	now := time.Now()
 	for _, service := range services {
 		periods = append(periods, []any{service, d.Start, d.End})
 		if d.Extent > OnlySignals {
@@ -111,7 +118,8 @@ func (db *DB) SaveDiscard(ctx context.Context, services []string, d Discard) err
 // discards holds the discards of some services, by service.
 type discards map[string][]Discard
 
-// readDiscards sets h.discards. It has to run before the reads that leave out discarded input.
+// readDiscards sets h.discards, where h collects the histories of a batch of services. It has to run before the reads that leave out
+// discarded input. tolerateRead turns a missing table into a ban on scale-downs instead of an error.
 func (db *DB) readDiscards(ctx context.Context, h *histories, services []string) error {
 	h.discards = discards{}
 	if len(services) == 0 {
@@ -127,6 +135,7 @@ func (db *DB) readDiscards(ctx context.Context, h *histories, services []string)
 	if err != nil || len(h.discards) == 0 {
 		return db.tolerateRead(h, "signal_discards", err)
 	}
+	// A discard with details is added a second time, with its wider extent.
 	sql = "SELECT service, start_time, end_time, with_usage, discarded_at FROM " + db.discardDetails(services)
 	err = db.scan(ctx, sql, func() {
 		d.Extent = AllButUsage
@@ -207,6 +216,7 @@ func (h *histories) dropDiscardedUsage() {
 		}
 		history.Usage = slices.DeleteFunc(history.Usage, isDiscarded)
 		for i := range history.Usage {
+			// That throttling is measured may have been inferred from a discarded slot, so it is inferred again from the rest.
 			history.Usage[i].ThrottlingKnown = false
 		}
 		inferThrottlingKnown(history.Usage)
@@ -217,6 +227,7 @@ func (h *histories) dropDiscardedUsage() {
 // that its page cache is not. The conditions look up the discards in a subquery, so no separate query is needed. If the tables of discards
 // cannot be read, it calls read again with conditions that keep all slots.
 func (db *DB) readKeptSlots(services []string, since time.Time, read func(usageKept, cacheKept string) error) error {
+	// kept numbers the periods of so many seconds, expands each discard into the numbers that it overlaps, and excludes the slots in those.
 	kept := func(where string, seconds int64) string {
 		return fmt.Sprintf(`(service, intDiv(toUInt32(slot), %d)) NOT IN (SELECT service,
 				arrayJoin(range(intDiv(greatest(toUInt32(start_time), %d), %[1]d), intDiv(toUInt32(end_time), %[1]d) + 1)) FROM %[3]s AND %s)`,

@@ -1,6 +1,6 @@
 // Package clickhouse holds the tables that Tidemark keeps in ClickHouse, and every query on them.
 //
-// Sources write samples (measurements of replicas) and sizes (the requests and replicas that a service got). A service is one
+// Sources (programs that collect data) write samples of replicas, and sizes: the requests and replicas that a service got. A service is one
 // container of one workload. Materialized views turn the samples into usage, in slots of ten minutes, and into signals, which are events
 // such as an OOM kill that cause an evaluation at once. To evaluate a service, the server reads its history from these tables, and
 // stores the resulting recommendation.
@@ -48,10 +48,10 @@
 //
 // # The server's own data
 //
-//   - recommendations.go, rescues.go, revisions.go: current and past recommendations.
-//   - overrides.go: the holds and pins that people set.
-//   - runs.go: the runs of schedules.
-//   - components.go, servers.go: the reports of sources and agents, and of Tidemark's servers.
+//   - recommendations.go, rescues.go, revisions.go: current and past recommendations, and urgent raises of memory (rescues).
+//   - overrides.go: what people set by hand to stop changes (holds) or to fix a size (pins).
+//   - runs.go: the runs of schedules, which start a job at fixed times.
+//   - components.go, servers.go: the status of sources, of agents (which resize pods), and of Tidemark's servers.
 //
 // # Reports and tools
 //

@@ -14,8 +14,12 @@ import (
 )
 
 // This file runs ordinary queries through clickhouse-go, row by row. Queries with very many rows use bulk.go instead.
+//
+// Each query goes through db.call, which adds a deadline, translates errors, and supplies a layout. The layout says whether the tables are
+// replicated or sharded, and has the ClickHouse settings that every query needs because of that.
 
-// ddlTimeout is longer than the 180 s that ClickHouse waits for the servers of a cluster, so that its error names the late ones.
+// ddlTimeout is the timeout of statements such as ALTER. ClickHouse waits 180 s for the servers of a cluster, and then reports which of
+// them have not finished. The timeout is longer, so that the user gets that report.
 const ddlTimeout = 200 * time.Second
 
 // poolOptions describes the connections of clickhouse-go.
@@ -31,6 +35,9 @@ func (db *DB) poolOptions() *chgo.Options {
 	}
 }
 
+// dialPool opens a connection for the pool. The library would choose among the addresses by itself, but all connections have to go to the
+// same replica, or a read could miss what has just been written. So db.connect dials and supplies the current password, and the library's
+// dial only does the handshake on that connection.
 func (db *DB) dialPool(ctx context.Context, _ int, shared *chgo.Options, dial chgo.Dial) (result chgo.DialResult, err error) {
 	err = db.connect(ctx, func(ctx context.Context, conn net.Conn, password string) (err error) {
 		options := *shared
@@ -57,7 +64,8 @@ func (db *DB) scan(ctx context.Context, query string, read func(), destinations 
 }
 
 func (db *DB) scanRows(ctx context.Context, settings chgo.Settings, query string, read func(), destinations ...any) error {
-	// The SQL comment tells the embedded engine that an empty result needs no column names, which saves it a second query.
+	// The SQL comment is for the ClickHouse that Tidemark can run inside its own process. It says that an empty result needs no column
+	// names, which saves that ClickHouse a second query. Other servers ignore it.
 	rows, err := db.pool.Query(withSettings(ctx, settings), query+" -- rows only")
 	if err != nil {
 		return err
@@ -106,13 +114,14 @@ func (db *DB) exec(ctx context.Context, query string) error {
 	return db.execWith(ctx, query, func(*layout) chgo.Settings { return nil })
 }
 
-// execWith is like exec, with further settings that depend on the layout.
+// execWith is like exec. It adds the settings that overrides returns to those of the layout.
 func (db *DB) execWith(ctx context.Context, query string, overrides func(*layout) chgo.Settings) error {
 	ctx, cancel := context.WithTimeout(ctx, ddlTimeout)
 	defer cancel()
 	return db.call(ctx, func(ctx context.Context, l *layout) error {
-		rows, err := db.pool.Query(withSettings(ctx, db.withOverrides(l, overrides(l)).settings), query)
-		if isEmptyResult(err) {
+		extended := db.withOverrides(l, overrides(l))
+		rows, err := db.pool.Query(withSettings(ctx, extended.settings), query)
+		if isEmptyResult(err) { // The library reports a statement without a result as io.EOF.
 			return nil
 		}
 		if err != nil {
@@ -133,6 +142,7 @@ func checkHosts(rows driver.Rows) error {
 			status       = new(int64) // NULL after a timeout
 			destinations []any
 		)
+		// The columns depend on the kind of database, and Scan needs a destination for each. Those of no interest get a throwaway value.
 		for _, column := range rows.ColumnTypes() {
 			destination := reflect.New(column.ScanType()).Interface()
 			switch name, kind := column.Name(), column.DatabaseTypeName(); {
@@ -140,7 +150,7 @@ func checkHosts(rows driver.Rows) error {
 				destination = &host
 			case name == "error":
 				destination = &message
-			case name == "status" && (kind == "Int64" || kind == "Nullable(Int64)"): // Replicated databases answer with an enum
+			case name == "status" && (kind == "Int64" || kind == "Nullable(Int64)"): // A Replicated database's enum is ignored.
 				destination = &status
 			}
 			destinations = append(destinations, destination)

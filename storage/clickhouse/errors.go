@@ -17,19 +17,21 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file sorts ClickHouse's errors into a few kinds, by which a caller decides what to do: wait and retry, read a smaller batch, or
-// treat one service as the cause. It also adds the remedy to each message.
+// This file sorts ClickHouse's errors into a few kinds. Tidemark's server reads the data of many services (containers of workloads) in one
+// batch, and decides by the kind what to do: wait and retry, read a smaller batch, or treat one service as the cause. The file also adds
+// the remedy to each message.
 
 var (
 	// ErrUnavailable says that ClickHouse cannot be reached, or cannot run the query at the moment.
 	ErrUnavailable = errors.New("ClickHouse is unavailable")
 	// ErrSlow is the ErrUnavailable for a query that has reached a time limit. A smaller one may succeed.
 	ErrSlow error = slowError{}
-	// ErrTooLarge says that histories take too much memory together; see Bounded.
+	// ErrTooLarge says that the data of a batch of services take too much of this process's memory. Only reads with a context from Bounded
+	// return it.
 	ErrTooLarge = errors.New("the histories are too large for one batch")
 	// ErrSetup says that ClickHouse answers, but a table, a column or a right is missing. The text says what to do.
 	ErrSetup = errors.New("ClickHouse is not set up")
-	// errForbidden is the ErrSetup for a missing right.
+	// errForbidden is the ErrSetup for a missing right. It has the same text, but errors.Is can tell it apart.
 	errForbidden = fmt.Errorf("%w", ErrSetup)
 	// ErrQuery says that ClickHouse has rejected a query for a reason that is not known to be temporary. The rows of one service may
 	// be the cause, so the same query may succeed for others.
@@ -83,8 +85,8 @@ func IsOutage(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, ErrSetup)
 }
 
-// KindOf returns which of ErrUnavailable, ErrSetup and ErrQuery an error is, or nil. A tenant may be shown only this kind, because
-// ClickHouse's messages may quote the rows of other tenants' services.
+// KindOf returns which of ErrUnavailable, ErrSetup and ErrQuery an error is, or nil. A tenant, which is a team that may see only its own
+// services, may be shown only this kind, because ClickHouse's messages may quote the rows of other tenants.
 func KindOf(err error) error {
 	for _, kind := range []error{ErrUnavailable, ErrSetup, ErrQuery} {
 		if errors.Is(err, kind) {
@@ -115,14 +117,15 @@ func IsShortOfMemory(err error) bool { return errors.As(err, new(memoryError)) }
 // explain wraps an error of either client library in one of this package's kinds, and adds the remedy if one is known.
 func (db *DB) explain(err error) error {
 	var network net.Error
-	exception, ok := asException(err)
+	exception, isException := asException(err)
 	switch {
+	// These need no translation. errNewReplica, which says that another server has taken over, wraps ErrUnavailable already.
 	case err == nil, errors.Is(err, context.Canceled), errors.Is(err, errNewReplica):
 		return err
 	case errors.As(err, &network), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF),
 		errors.Is(err, chgo.ErrAcquireConnTimeout), errors.Is(err, chgo.ErrConnectionClosed):
 		return fmt.Errorf("%w: %w", ErrUnavailable, err)
-	case !ok: // ClickHouse has answered without an error, but the answer is not as expected.
+	case !isException: // ClickHouse has answered without an error, but the answer is not as expected.
 		return fmt.Errorf("%w: %w: `tidemark schema check` may say more", ErrSetup, err)
 	}
 	message := cleanMessage(exception.Message)
@@ -153,6 +156,7 @@ func (db *DB) explain(err error) error {
 	case proto.ErrUnknownUser, proto.ErrWrongPassword, proto.ErrRequiredPassword, proto.ErrAuthenticationFailed:
 		return fmt.Errorf("%w: %s: see --clickhouse-user and --clickhouse-password-file", ErrSetup, message)
 	}
+	// If the whole server is short of memory, that passes. A query that exceeds its own limit would fail again, and ends up as ErrQuery.
 	if exception.Code == proto.ErrMemoryLimitExceeded && !queryTooLarge.MatchString(message) {
 		return fmt.Errorf("%w: %w", ErrUnavailable, memoryError(message))
 	}

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// This file has the queries with which the package datadir backs up the embedded ClickHouse of `tidemark up`. To freeze a table is
-// ClickHouse's word for making hard links to its files, which can then be copied while the table changes.
+// `tidemark up` runs ClickHouse inside its own process, which is called the embedded engine. This file has the queries with which the
+// package datadir backs up that ClickHouse. To freeze a table is ClickHouse's word for making hard links to its files, which can then be
+// copied while the table changes.
 
 // embeddedName is what the embedded engine calls itself in the handshake.
 const embeddedName = "chDB"
@@ -53,9 +54,12 @@ type StoredTable struct {
 // HasParts reports whether the table can be frozen.
 func (t StoredTable) HasParts() bool { return strings.HasSuffix(t.Engine, "MergeTree") }
 
-// StoredTables lists the tables in the order in which to freeze them while writes go on. A table comes before the tables that its rows rely
-// on, so that the backup has everything that a row needs. Usage comes before the samples that complete it, recommendations before sizes,
-// and all of them before the tables that add details to their rows.
+// StoredTables lists the tables in the order in which to freeze them while writes go on. A table that is frozen later has newer rows. So a
+// table comes before the tables that its rows rely on, and the backup has everything that a row needs. Usage comes before the raw samples
+// from which it is completed, recommendations before sizes (service_allocations), and all of them before the tables that add details to
+// their rows.
+//
+// indexOf gives 0 for a table that is not in the list. The list is reversed and the order descending, so that those tables come last.
 func (db *DB) StoredTables(ctx context.Context) ([]StoredTable, error) {
 	const sql = `SELECT database, name, engine, create_table_query, if(engine = 'MaterializedView', '', data_paths[1]) FROM system.tables
 		WHERE lower(database) NOT IN ('system', 'information_schema') AND NOT is_temporary

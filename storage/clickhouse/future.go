@@ -14,10 +14,16 @@ import (
 //
 // So a size that is written after such a row gets a copy, which is dated one millisecond after that row. All readers then find the copy,
 // and no row has to be changed. Settings have the same problem, which SaveSettings solves with readFutureSettings.
+//
+// A service is one container of a workload, and its sizes are the rows of service_allocations. A row has three times: updated_at is when
+// the writer says that the size began, arrived_at is when the row was inserted, and since is updated_at, but normally no later than the
+// insert. Settings are the amounts of memory that programs such as a JVM are configured to use.
 
 // supersedeFuture inserts that copy for each service whose latest size was written after a row that is dated in the future. ClickHouse's
 // _block_number gives the order of the inserts, whatever the clock said.
 func (db *DB) supersedeFuture(ctx context.Context) error {
+	// For each service, last and last_block are the time and the insert number of the row with the latest date. present is the newest row
+	// that is not dated in the future, and present.6 is its insert number.
 	sql := fmt.Sprintf(`INSERT INTO %[1]s (service, cpu_millis, memory_bytes, replicas, labels, updated_at, since)
 		SELECT service, present.1, present.2, present.3, present.4, present.5, last + INTERVAL 1 MILLISECOND FROM (
 			SELECT service, max(since) AS last, argMax(_block_number, (since, arrived_at)) AS last_block,
@@ -25,6 +31,7 @@ func (db *DB) supersedeFuture(ctx context.Context) error {
 			FROM %[1]s WHERE since > now64(3) - INTERVAL 90 DAY AND service IN (SELECT service FROM %[1]s WHERE arrived_at > now64(3))
 			GROUP BY service)
 		WHERE last > now64(3) AND present.6 > last_block`, db.table("service_allocations"))
+	// since is a materialized column, which an insert may only write with this setting.
 	return db.exec(requireSetting(ctx, "insert_allow_materialized_columns"), sql)
 }
 
@@ -35,6 +42,7 @@ func withoutSuperseded(rows []allocation) []allocation {
 		if rows[i].since <= rows[i].arrived {
 			continue
 		}
+		// rows[i] is a copy. Find its original, drop everything after that up to and including the copy, and go on at the original.
 		for k, row := range slices.Backward(rows[:i]) {
 			if row.since <= row.arrived && row.updated == rows[i].updated && row.size() == rows[i].size() {
 				rows, i = slices.Concat(rows[:k+1], rows[i+1:]), k+1
@@ -47,7 +55,7 @@ func withoutSuperseded(rows []allocation) []allocation {
 
 // futureSetting is the key and the version of a row of service_settings that is dated in the future.
 type futureSetting struct {
-	fromEngine      bool
+	fromEngine      bool // the column from_engine, which is part of the key
 	since, reported time.Time
 	present         time.Time // the column since of the newest row that is not in the future
 }

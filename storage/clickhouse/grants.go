@@ -5,13 +5,15 @@ import (
 	"strings"
 )
 
-// This file derives the ClickHouse grants for each of Tidemark's components from the readers and writers that tables.go lists.
+// This file derives the ClickHouse grants for each of Tidemark's programs. Each entry of Tables, in tables.go, has the set of roles that
+// read the table and the set of those that write it. A source is a program that copies data into the tables, such as from Prometheus or
+// from another ClickHouse database.
 
 // Role is a ClickHouse role with the rights that one component, or one kind of user, needs.
 type Role struct {
 	Name, Purpose string
 
-	id roleSet
+	id roleSet // the role's own bit
 }
 
 // roleSet is a set of roles, with one bit for each.
@@ -42,6 +44,7 @@ var Roles = []Role{
 func (r Role) Privileges(s Schema) (privileges []string) {
 	add := func(format string, args ...any) { privileges = append(privileges, fmt.Sprintf(format, args...)) }
 	databases := []string{quoteName(s.Database)}
+	// With shards, the first database has Distributed tables, and a second one has the rows. A query needs its right on both.
 	if s.Sharded {
 		databases = append(databases, quoteName(s.localDatabase()))
 	}
@@ -58,6 +61,7 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 			}
 		}
 	}
+	// These roles check the health of the tables, which ClickHouse shows in its system tables.
 	runsChecks := r.id == roleMigrate || r.id == roleServer
 	if runsChecks {
 		add("SELECT ON system.view_refreshes")
@@ -77,10 +81,10 @@ func (r Role) Privileges(s Schema) (privileges []string) {
 	}
 	switch {
 	case s.Sharded && r.id == roleMigrate:
-		add("DROP TABLE ON %s.*", databases[0]) // Distributed tables are replaced
+		add("DROP TABLE ON %s.*", databases[0]) // A migration drops the Distributed tables and creates them again.
 	case s.Sharded && runsChecks:
-		add("SELECT ON %s.%s", databases[0], refreshesTable)
-	case !s.Sharded && r.id&ingesters != 0:
+		add("SELECT ON %s.%s", databases[0], refreshesTable) // shows system.view_refreshes of all shards
+	case !s.Sharded && r.id&ingesters != 0: // The roles that report sizes and usage wait for their replica to catch up.
 		add("SYSTEM SYNC REPLICA ON %s.*", databases[0])
 	}
 	return privileges

@@ -18,6 +18,9 @@ import (
 // A history is everything that an evaluation of a service needs from the tables: its usage, past sizes, signals (such as OOM kills),
 // incidents (such as crashes) and settings. This file reads the histories of a batch of services. It coordinates the queries, most of which
 // are in the files of their tables.
+//
+// A service is one container of a workload, and an evaluation computes its recommended size. A slot is ten minutes of usage. Settings are
+// the amounts of memory that programs such as a JVM are configured to use. Discards are periods whose data a person has declared wrong.
 
 const (
 	// signalWindow is how far back signals and sizes are read: as long as an OOM kill affects recommendations.
@@ -51,6 +54,7 @@ type readFunc func(ctx context.Context, h *histories, services []string) error
 
 // readInBatches splits the services into batches whose names fit into a query, calls read for each, and returns the histories.
 func (db *DB) readInBatches(ctx context.Context, services []string, now time.Time, read readFunc) (map[string]*model.History, error) {
+	// An urgent raise is published before its cause is stored. Store those causes first, or the raise would look like a person's.
 	if err := db.saveDeferredRows(ctx, services); err != nil {
 		return nil, err
 	}
@@ -61,7 +65,7 @@ func (db *DB) readInBatches(ctx context.Context, services []string, now time.Tim
 		}
 	}
 	h.finish()
-	db.holdForTables(&h)
+	db.holdForTables(&h) // Mark the histories with the tables that cannot be used, which stops scale-downs.
 	return h.found, nil
 }
 
@@ -80,6 +84,7 @@ func Bounded(ctx context.Context) context.Context { return context.WithValue(ctx
 // readHistories reads one batch in two rounds of concurrent queries. The first reads usage, sizes, signals and settings. The second adds
 // details to the usage, and reads what only some services need, depending on the results of the first.
 func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
+	// The usage of a single service may have been read ahead, while its OOM kill was being stored.
 	prefetch := db.takePrefetch(services, h.now)
 	var reads errgroup.Group // A failure does not cancel the other reads, because that would close their connections.
 	if prefetch == nil {
@@ -87,6 +92,7 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	}
 	reads.Go(func() error { return db.readSizes(ctx, h, services) })
 	reads.Go(func() error {
+		// One cheap query tells which services have rows in which tables, so that the other tables need not be read.
 		present, err := db.readPresence(ctx, services, h.now)
 		if err != nil {
 			return err
@@ -106,6 +112,7 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	if err := reads.Wait(); err != nil {
 		return err
 	}
+	// Prefetched usage includes throttling, page cache and CPU peaks. If it cannot be used, the usage is read now.
 	hasWholeUsage := prefetch != nil && prefetch.addTo(h)
 	if prefetch != nil && !hasWholeUsage {
 		if err := db.readUsage(ctx, h, services); err != nil {
@@ -113,9 +120,12 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 		}
 	}
 	h.dropDiscardedUsage()
+	// If an OOM kill names a limit that no stored size has, read the limits that Tidemark has asked for, which may confirm it.
 	if err := db.readTargetLimits(ctx, h, h.selectServices(services, needsTargetLimits)); err != nil {
 		return err
 	}
+	// A start is a slot in which a replica was starting, and an older start is one from before the usage that has been read. The services
+	// are selected before the queries begin, because those change the histories.
 	withOlderStart, withCPUPeaks := h.selectServices(services, needsOlderStart), h.selectServices(services, needsCPUPeaks)
 	withStarts, shortOfCPU := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUIncident)
 	reads.Go(func() error { return db.readStarts(ctx, h, withStarts) })
@@ -138,7 +148,7 @@ type histories struct {
 	isBounded  bool     // see Bounded
 	changes    int      // the number of changes of size in all histories
 	discards   discards // of the batch that is being read
-	unreadable sync.Map // optional tables that could not be read, by name; see tolerateRead
+	unreadable sync.Map // the names of the tables that were missing or forbidden, but are optional
 }
 
 // history returns the history of a service, and creates it if necessary. It copies the name, which may point into the buffer of the current
@@ -191,7 +201,8 @@ func sortSignals(h *model.History) {
 	})
 }
 
-// readAdvice reads the newest advice of an external recommender for each service. names is a result of nameList.
+// readAdvice reads the newest advice of an external recommender for each service. That is a size for the service, or only the number of
+// replicas for a group beside it. names is the list of services as SQL.
 func (db *DB) readAdvice(ctx context.Context, h *histories, names string) error {
 	var (
 		service, message string

@@ -18,6 +18,8 @@ import (
 //
 // Some services have incidents all the time for months. So similar incidents within one period form a group, and at most two of each group
 // are kept. The periods get longer with age; see newIncidentKey.
+//
+// A service is one container of a workload, and its history is the data from which its recommendation is computed.
 
 // maxIncidentGroups is how many groups of each kind of incident are kept for a service. The newest are kept.
 const maxIncidentGroups = 2000
@@ -42,7 +44,8 @@ func hasCPUIncident(h *model.History) bool {
 
 // readIncidents reads the crashes, evictions and thrashing from the given time on, and the other incidents of the last 8 days.
 //
-// Of a group of CPU shortages, it keeps the highest and the last. Of any other group, it keeps the first and the last.
+// Of a group of CPU shortages, it keeps the highest and the last. Of any other group, it keeps the first and the last. It skips the
+// incidents that a person has discarded as wrong. If the table is missing, tolerateRead records that in h instead of failing.
 func (db *DB) readIncidents(ctx context.Context, h *histories, services []string, from time.Time) error {
 	longLived := quoteTexts([]string{model.MetricCrash, model.MetricMemoryEviction, model.MetricMemoryPressure, model.MetricDiskReads})
 	q := momentQuery{
@@ -91,7 +94,8 @@ type incidentGroup struct {
 	count         int
 }
 
-// add adds the incidents that one replica has reported at one time. Of several rows for one metric, the highest value counts.
+// add adds the incidents in m, which has the rows that one replica has reported for one time. Of several rows for one metric, the highest
+// value counts.
 func (g *incidentGroups) add(m *moment, now time.Time) {
 	highest := func(metric string) (value float64) {
 		for _, row := range m.rows {
@@ -103,14 +107,15 @@ func (g *incidentGroups) add(m *moment, now time.Time) {
 	}
 	for i, row := range m.rows {
 		described, _ := model.FindMetric(row.metric)
+		// Skip a metric that is no incident, or that an earlier row has already handled.
 		if described.Incident == nil || slices.ContainsFunc(m.rows[:i], func(earlier signalRow) bool { return earlier.metric == row.metric }) {
 			continue
 		}
 		value, reads := highest(row.metric), 0.0
 		if described.IsSurge() {
-			value = math.RoundToEven(1000 * value)
+			value = math.RoundToEven(1000 * value) // from cores to millicores
 		}
-		if !(value >= 1 && value < maxSignalValue) {
+		if !(value >= 1 && value < maxSignalValue) { // In this form, the condition also rejects NaN.
 			continue
 		}
 		key := newIncidentKey(*described.Incident, m.millis, now)
@@ -139,7 +144,8 @@ func newIncidentKey(kind recommender.IncidentKind, millis int64, now time.Time) 
 
 // group returns the group with a key, and creates it if necessary.
 func (g *incidentGroups) group(key incidentKey) *incidentGroup {
-	// Each crash may come from a new replica and so start a new group. Prune while reading, or the groups would grow without bound.
+	// Each crash may come from a new replica and so start a new group. Prune whenever the groups have doubled, or they would grow without
+	// bound while they are read. prune also creates the map at the first call.
 	if len(g.groups) >= 2*max(maxIncidentGroups, g.pruned) || g.positions == nil {
 		g.prune()
 	}
@@ -167,10 +173,10 @@ func (g *incidentGroups) prune() {
 
 // add adds an incident to the group. Incidents must be added in the order of their times.
 func (g *incidentGroup) add(millis int64, amount uint64, reads float64) {
-	if g.count == 0 || g.kind.IsCPU() && amount >= g.highest {
+	if g.count == 0 || (g.kind.IsCPU() && amount >= g.highest) {
 		g.first = millis
 	}
-	if millis > g.latest || amount > g.last {
+	if millis > g.latest || amount > g.last { // Of incidents at the same time, the highest counts as the last.
 		g.last = amount
 	}
 	g.latest, g.highest, g.reads, g.count = millis, max(g.highest, amount), g.reads+reads, g.count+1
@@ -181,7 +187,7 @@ func (g *incidentGroups) toIncidents(h *histories) (all []recommender.Incident) 
 	g.prune()
 	for _, group := range g.groups {
 		incident := recommender.Incident{Kind: group.kind, Replica: model.ValidText(group.replica, model.MaxNameLength), ReadsPerCPUSecond: group.reads / float64(group.count)}
-		amounts := []uint64{group.highest, group.last}
+		amounts := []uint64{group.highest, group.last} // for the times first and latest
 		for i, millis := range slices.Compact([]int64{group.first, group.latest}) {
 			incident.Time = h.clamp(time.UnixMilli(millis))
 			switch {
@@ -189,7 +195,7 @@ func (g *incidentGroups) toIncidents(h *histories) (all []recommender.Incident) 
 				incident.CPUMillis = int64(amounts[i])
 			case group.kind == recommender.IncidentDirectReads:
 				incident.LostPercent = int64(min(amounts[i], 100))
-			case group.kind == recommender.IncidentCrash:
+			case group.kind == recommender.IncidentCrash: // The value of a crash only says whether it may have been an OOM kill.
 				incident.MayBeKill = group.highest == model.UnknownCause
 			default:
 				incident.MemoryBytes = model.AllocatedSize(0, group.highest, 0).MemoryBytes

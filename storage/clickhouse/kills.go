@@ -8,8 +8,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// One OOM kill can be reported several times, by different sources or by the same one again. The value of each report is the memory limit
-// at which the container was killed. This file makes sure that a kill is stored once, with the right limit.
+// An OOM kill is reported as a sample whose value is the memory limit at which the container was killed. The sample goes into the table
+// prometheus_metrics, and a view copies it to recommendation_signals, where it is called a signal.
+//
+// One kill can be reported several times, by different programs or by the same one again. This file makes sure that a kill is stored once,
+// with the right limit.
 
 const (
 	// unknownLimit is the value of an OOM kill whose reporter does not know the memory limit.
@@ -18,12 +21,13 @@ const (
 	maxSignalValue = 1 << 50
 )
 
-// firstKnownLimit is the SQL aggregate that returns the limit from the earliest report of a signal that knows the limit.
+// firstKnownLimit is the SQL aggregate that picks the limit from several reports of one signal. Reports that know the limit sort first, and
+// among those the earliest.
 var firstKnownLimit = fmt.Sprintf("argMin(memory_bytes, (memory_bytes <= %d, arrived_at))", unknownLimit)
 
 // kill identifies an OOM kill, whoever reports it.
 type kill struct {
-	service, replica string
+	service, replica string // the container of a workload, and the pod
 	millis           int64
 }
 
@@ -73,6 +77,7 @@ func (db *DB) readKills(ctx context.Context, samples []model.Sample) (map[kill]f
 		return db.scan(ctx, sql, func() { known[id] = max(known[id], limit) }, &id.service, &id.replica, &id.millis, &limit)
 	}
 	mayBeRepeated := fmt.Sprintf("ts >= fromUnixTimestamp64Milli(toInt64(%d))", max(oldest, 0))
+	// Also read the signals that have arrived in the last hour, because their time may not be the reported one, as explained below.
 	err := read("recommendation_signals", "toFloat64(memory_bytes)", mayBeRepeated+" OR arrived_at >= now() - INTERVAL 1 HOUR")
 	if err != nil || len(known) == 0 {
 		return known, err

@@ -15,8 +15,11 @@ import (
 
 // This file handles a ClickHouse replica that lacks rows which other replicas have received. Normally the first queries wait briefly until
 // it has caught up. But a ClickHouse server that crashes may be the only one with its newest rows, and the others then cannot catch up
-// until it returns. The answer to an OOM kill cannot wait that long. So queries read the rows that are there, and Lag tells Tidemark's
-// server to stop scale-downs meanwhile.
+// until it returns. Raising the memory of an OOM-killed container cannot wait that long. So queries read the rows that are there, and Lag
+// tells Tidemark's server to stop scale-downs meanwhile.
+//
+// All connections go to one replica at a time, db.replica. Its context r.ctx ends when another server is to be used. Its layout says
+// whether the tables are sharded, and has the settings that are sent with every query.
 
 const (
 	// catchUpWait is how long the first queries on a replica wait for it to catch up.
@@ -32,10 +35,10 @@ var staleReads = chgo.Settings{"fallback_to_stale_replicas_for_distributed_queri
 
 // lag says whether queries on a replica may miss rows that other servers have.
 type lag struct {
-	syncOnce     sync.Once
-	readable     chan struct{} // closed when queries no longer wait for the replica
-	isReplicated atomic.Bool
-	isBehind     atomic.Bool
+	syncOnce     sync.Once             // The first query on a replica starts the catching up.
+	readable     chan struct{}         // closed when queries no longer wait for the replica
+	isReplicated atomic.Bool           // the tables are replicated, so that there is something to wait for
+	isBehind     atomic.Bool           // queries go on although rows may be missing
 	problem      atomic.Pointer[error] // about the table that is being waited for
 }
 
@@ -103,7 +106,7 @@ func (db *DB) syncTable(ctx context.Context, table string) error {
 	// ClickHouse goes on waiting when the client has left, by default for five minutes. Without the setting, the attempts would pile up.
 	sql := "SYSTEM SYNC REPLICA " + db.table(table) + " LIGHTWEIGHT"
 	err := db.pool.Exec(withSettings(ctx, chgo.Settings{"receive_timeout": int(syncTimeout.Seconds())}), sql)
-	if hasCode(err, proto.ErrSettingConstraintViolation) {
+	if hasCode(err, proto.ErrSettingConstraintViolation) { // The user may not change the timeout.
 		return db.pool.Exec(ctx, sql)
 	}
 	return err
@@ -136,10 +139,11 @@ func isStaleShard(err error) bool { return hasCode(err, proto.ErrAllReplicasAreS
 // next queries read those replicas anyway, and switches back once every table can be read with the usual settings.
 func (db *DB) tolerateStaleShard(ctx context.Context, r *replica) {
 	strict := r.layout.Load()
-	if strict == nil || !strict.sharded || strict.readOnly {
+	if strict == nil || !strict.sharded || strict.readOnly { // A read-only user cannot change settings.
 		return
 	}
 	lenient := db.withOverrides(strict, staleReads)
+	// Test with one table whether the lenient settings help.
 	if err := db.probeShards(ctx, lenient, "recommendation_signals"); err != nil && !hasCode(err, proto.ErrAccessDenied) {
 		return // A shard that is down gives the same code, and is an outage.
 	}
@@ -191,8 +195,9 @@ func (db *DB) catchUp(r *replica, who, database string, tables []string, attempt
 	db.skippedReplicas.Store(0)
 }
 
-// leaveIfBroken stops using a replica that has lost its connection to ClickHouse Keeper, because another replica may work. Leaving a
-// replica ends all running queries, so it stops doing that once each address has been tried.
+// leaveIfBroken stops using a replica that has lost its connection to ClickHouse Keeper, because another replica may work. But leaving a
+// replica ends all running queries, and all replicas may be broken. So after as many changes as there are addresses, it stays with the
+// current replica. catchUp resets that count when it succeeds.
 func (db *DB) leaveIfBroken(r *replica, err error) {
 	if !db.isBrokenServer(err, 0) {
 		return

@@ -76,8 +76,10 @@ func (s Service) proxyPath() string {
 	return fmt.Sprintf("/api/v1/namespaces/%s/services/%s:%d/proxy%s", s.Namespace, s.Name, s.Port, s.Path)
 }
 
-// Find returns the Service with a name, which may lack the port and the path. Without a name, it returns the only one that has the
-// series of kube-state-metrics, and lists them all if there is no such one.
+// Find returns the Service of the cluster's Prometheus. name is NAMESPACE/NAME, optionally with :PORT and /PATH.
+//
+// If name is empty, Find looks for the only Service that has the series of kube-state-metrics. If there is none or more than one, the error
+// lists the Services that it has tried.
 func Find(ctx context.Context, config *rest.Config, name string) (Service, error) {
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
@@ -139,6 +141,7 @@ func choose(services []Service, failures []error) (Service, error) {
 	return Service{}, errors.New("the cluster has several Prometheus servers:" + list)
 }
 
+// named parses NAMESPACE/NAME[:PORT][/PATH]. Without a port, it reads the Service to find the port and the path.
 func named(ctx context.Context, client kubernetes.Interface, name string) (Service, error) {
 	parts := strings.SplitN(name, "/", 3)
 	if len(parts) < 2 || parts[0] == "" || parts[1] == "" {
@@ -165,14 +168,18 @@ func named(ctx context.Context, client kubernetes.Interface, name string) (Servi
 	return s, nil
 }
 
-// candidates returns the Services that look like a store. Charts and operators put a headless one beside most, which leads to the same pods.
+// candidates returns the Services that look like a store. Charts and operators often add a headless Service that leads to the same pods,
+// which would look like a second Prometheus. So the Services with a cluster IP come first, and a headless one counts only if its namespace
+// has none of those with the same path.
 func candidates(services []corev1.Service) (found []Service) {
 	type place struct{ namespace, path string }
 	hasAddress := map[place]bool{}
 	for _, isHeadless := range []bool{false, true} {
 		for _, s := range services {
 			kind, ok := storeOf(&s)
-			if !ok || (s.Spec.ClusterIP == corev1.ClusterIPNone) != isHeadless || isHeadless && hasAddress[place{s.Namespace, kind.path}] || queryPort(&s) == 0 {
+			isInThisPass := (s.Spec.ClusterIP == corev1.ClusterIPNone) == isHeadless
+			isDuplicate := isHeadless && hasAddress[place{s.Namespace, kind.path}]
+			if !ok || !isInThisPass || isDuplicate || queryPort(&s) == 0 {
 				continue
 			}
 			hasAddress[place{s.Namespace, kind.path}] = !isHeadless
@@ -184,7 +191,7 @@ func candidates(services []corev1.Service) (found []Service) {
 
 func storeOf(s *corev1.Service) (store, bool) {
 	component := cmp.Or(s.Labels["app.kubernetes.io/component"], s.Labels["component"])
-	if s.Labels["operated-prometheus"] == "true" {
+	if s.Labels["operated-prometheus"] == "true" { // the Service that the Prometheus Operator creates
 		return store{}, true
 	}
 	for _, kind := range stores {
@@ -196,7 +203,8 @@ func storeOf(s *corev1.Service) (store, bool) {
 	return store{}, false
 }
 
-// queryPort returns the port for HTTP, or 0. The first one may be for gRPC or a reloader.
+// queryPort returns the Service's port for HTTP, or 0. It goes by the names of the ports, since the first port may be for gRPC or for a
+// sidecar that reloads the configuration.
 func queryPort(s *corev1.Service) int32 {
 	for _, name := range []string{"http-web", "web", "http", "http-metrics"} {
 		if i := slices.IndexFunc(s.Spec.Ports, func(port corev1.ServicePort) bool { return port.Name == name }); i >= 0 {
@@ -288,8 +296,8 @@ func (p *prober) probe(ctx context.Context, s Service) error {
 	return nil
 }
 
-// Connect returns the URL of a Service at the API server, and a transport that logs in there. The caller has to guard the transport,
-// as prometheus.NewAPIWithTransport does.
+// Connect returns the URL of a Service at the API server, and a transport that logs in there. The transport does not limit the size or the
+// duration of an answer. The caller has to add those limits, as prometheus.NewAPIWithTransport does.
 func (s Service) Connect(config *rest.Config) (*url.URL, http.RoundTripper, error) {
 	apiServer, base, err := connectToProxy(config)
 	if err != nil {
@@ -298,8 +306,9 @@ func (s Service) Connect(config *rest.Config) (*url.URL, http.RoundTripper, erro
 	return apiServer.JoinPath(s.proxyPath()), &readOnly{RoundTripper: base}, nil
 }
 
-// connectToProxy returns the URL of the API server, and a transport for the answers of Services. Unlike that of rest.TransportFor it
-// bounds their headers, and lacks the limits for the API server's own answers.
+// connectToProxy returns the URL of the API server, and a transport for the answers of Services. Unlike the transport of rest.TransportFor,
+// it bounds the size of their headers. It also leaves out config.WrapTransport, which has the limits that are meant for the API server's
+// own answers.
 func connectToProxy(config *rest.Config) (*url.URL, http.RoundTripper, error) {
 	apiServer, _, err := rest.DefaultServerUrlFor(config)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 // layout describes how ClickHouse keeps the tables (on one server, replicated, sharded, or on ClickHouse Cloud), and has the settings that
 // every query needs because of that. loadLayout finds it out once for each ClickHouse server that Tidemark connects to.
 type layout struct {
-	sharded  bool
-	isCloud  bool // the tables are SharedMergeTrees
+	sharded  bool // queries go to Distributed tables, which forward them to the shards
+	isCloud  bool // the tables have ClickHouse Cloud's table engine, SharedMergeTree
 	readOnly bool // the user may change no setting
 	settings chgo.Settings
 }
 
-// forContext returns the layout with the additional settings from overrideSettings and requireSetting.
+// forContext returns the layout for one query: l plus the settings that overrideSettings and requireSetting have put into its context.
 func (db *DB) forContext(ctx context.Context, l *layout) *layout {
 	overrides, _ := ctx.Value(overridesKey{}).(chgo.Settings)
 	l = db.withOverrides(l, overrides)
@@ -40,13 +40,13 @@ func requireSetting(ctx context.Context, name string) context.Context {
 
 type overridesKey struct{}
 
-// overrideSettings adds settings to the queries of a context, as far as withOverrides allows.
+// overrideSettings adds settings to the queries of a context. Unlike those of requireSetting, they are left out for a read-only user.
 func overrideSettings(ctx context.Context, settings chgo.Settings) context.Context {
 	return context.WithValue(ctx, overridesKey{}, settings)
 }
 
-// withOverrides returns a layout with further settings. Settings from the DSN take precedence. For a read-only user, who may not change
-// settings, it returns the layout unchanged.
+// withOverrides returns a layout with further settings. The settings that the user has put into the connection string (db.settings) take
+// precedence. For a read-only user, who may not change settings, it returns the layout unchanged.
 func (db *DB) withOverrides(l *layout, overrides chgo.Settings) *layout {
 	if len(overrides) == 0 || l.readOnly {
 		return l
@@ -59,13 +59,15 @@ func (db *DB) withOverrides(l *layout, overrides chgo.Settings) *layout {
 
 type withoutCatchUpKey struct{}
 
-// withoutCatchUp returns a context whose queries do not wait for a replica to catch up. It is for checking and repairing the tables.
+// withoutCatchUp returns a context whose queries do not wait for a replica to catch up. A ClickHouse replica that was down normally has to
+// fetch the rows that it has missed before it is queried. Checking and repairing the tables must work without that.
 func withoutCatchUp(ctx context.Context) context.Context {
 	return context.WithValue(ctx, withoutCatchUpKey{}, true)
 }
 
-// loadLayout returns the layout of the current ClickHouse server, and reads it if it is not known yet. Before the first query on a replica,
-// it waits briefly for that replica to catch up with the others.
+// loadLayout returns the layout of the current ClickHouse server, and reads it if it is not known yet. The layout is cached in db.replica,
+// which stands for the server that all connections go to. If the tables are replicated, that server may have missed rows while it was down.
+// So before caching the layout, loadLayout waits briefly for the server to fetch them.
 func (db *DB) loadLayout(ctx context.Context) (*layout, error) {
 	if r := db.replica.Load(); r != nil && r.ctx.Err() == nil && r.layout.Load() != nil {
 		return r.layout.Load(), nil
@@ -79,20 +81,24 @@ func (db *DB) loadLayout(ctx context.Context) (*layout, error) {
 	if err := db.scanRows(ctx, nil, sql, func() { engines[name] = engine }, &name, &engine, &readonly); err != nil {
 		return nil, err
 	}
+	// Load the replica after the query, which may have connected to another server.
 	r := db.replica.Load()
+	// hasEngine looks at the main tables: the samples, and the synced tables, which are those in which a missing row changes a decision.
 	hasEngine := func(prefix string) bool {
 		return slices.ContainsFunc(tableNames(synced), func(table string) bool { return strings.HasPrefix(engines[table], prefix) }) ||
 			strings.HasPrefix(engines["prometheus_metrics"], prefix)
 	}
-	// While sharded tables are being created, refreshesTable may be the only Distributed table so far.
+	// refreshesTable is the first Distributed table to be created, so during `tidemark schema apply` it may be the only one.
 	found := &layout{sharded: hasEngine("Distributed") || engines[refreshesTable] == "Distributed", readOnly: readonly == 1, settings: chgo.Settings{}}
 	found.isCloud = hasEngine("Shared") || strings.HasPrefix(engines["schema_migrations"], "Shared") // A new database has only that table.
+	// ClickHouse's setting readonly is 0 for a user without restrictions, 1 for one who may only read, and 2 for one who may also change
+	// settings.
 	if !found.readOnly && len(engines) > 0 {
 		found.settings["async_insert"] = 0 // From ClickHouse 26.2 on, each insert would wait up to a second for others.
 		if hasEngine("Replicated") || found.sharded {
 			found.settings["insert_keeper_max_retries"] = 3 // A read-only replica would retry an insert for minutes.
 		}
-		if found.isCloud { // Its replicas cannot be told apart, so the connections cannot keep to one of them.
+		if found.isCloud { // Connections cannot keep to one of Cloud's replicas, so each read has to wait for earlier writes.
 			found.settings["select_sequential_consistency"] = 1
 		}
 		if found.sharded {
@@ -111,7 +117,8 @@ func (db *DB) loadLayout(ctx context.Context) (*layout, error) {
 			return nil, err
 		}
 	}
-	r.layout.CompareAndSwap(nil, found) // tolerateStaleShard may have replaced the layout of a quicker query.
+	// A concurrent query may have cached a layout already, and tolerateStaleShard may have relaxed its settings since. Do not undo that.
+	r.layout.CompareAndSwap(nil, found)
 	return found, nil
 }
 
@@ -122,8 +129,9 @@ var shardSettings = chgo.Settings{
 	"distributed_product_mode":      "local",    // subqueries are about the same services, which are on the same shard
 	"load_balancing":                "in_order", // keep to one replica of each shard
 
-	// By default a replica that returns is read while it is up to five minutes behind, or more if no other answers. Recent OOM kills
-	// and sizes would vanish unnoticed; see tolerateStaleShard.
+	// By default, ClickHouse reads a replica that is up to five minutes behind, or more if no other answers. Recent OOM kills and sizes
+	// would then be missing unnoticed. Here the query fails instead, and tolerateStaleShard relaxes these two settings until the shard has
+	// caught up.
 	"max_replica_delay_for_distributed_queries":          5,
 	"fallback_to_stale_replicas_for_distributed_queries": 0,
 }

@@ -14,11 +14,16 @@ import (
 
 // This file creates the tables and migrates them, as `tidemark schema apply` does. It also reads which tables exist (storedSchema).
 // pending.go decides which migrations have to run.
+//
+// A migration is a numbered SQL script, and the version of the tables is the number of the last one that has completed. The table
+// schema_migrations records it. A Schema is what the user asks for, including the retention and the signal metrics: the metrics, such as
+// OOM kills, whose samples cause an evaluation at once. With shards, the rows are in a second database (localDatabase), and the database
+// that queries use has only Distributed tables, which forward to the shards.
 
-// Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signals. Tables
-// that are up to date need no right to change them, and those of a newer version are left alone.
+// Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signal metrics. If the
+// tables are up to date or newer, Create changes nothing, so the user then needs no right to alter them.
 func (db *DB) Create(ctx context.Context, schema Schema) error {
-	ctx = withoutCatchUp(ctx)
+	ctx = withoutCatchUp(ctx) // Do not wait for a replica that is behind: its tables may be the ones to repair.
 	found, err := db.inspectAvailable(ctx, schema)
 	if err != nil {
 		return err
@@ -38,12 +43,15 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	if err != nil || first > len(migrations) {
 		return err
 	}
+	// Without the name of the cluster, the statements would run only on the connected server.
 	if schema.Cluster == "" && !schema.replicatedDatabase && (found.sharded || found.isReplicated()) {
 		return fmt.Errorf("%w: the tables are on a cluster and need a migration: run `tidemark schema apply --cluster NAME`", ErrSetup)
 	}
+	// Migrations contain the retention and the signal metrics. Fill in the existing values, so that running them changes neither.
 	schema.SampleDays = cmp.Or(found.days("prometheus_metrics"), schema.SampleDays)
 	schema.HistoryDays = cmp.Or(found.days("service_recommendation_history"), found.days("service_usage"), schema.HistoryDays)
 	schema.storedSignals = found.signalKinds()
+	// A new server of the cluster first needs the existing tables, or the migrations would create separate ones there.
 	if err := db.joinReplicas(ctx, schema, found); err != nil {
 		return err
 	}
@@ -51,16 +59,18 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 		return err
 	}
 	if r := db.replica.Load(); r != nil {
-		r.layout.Store(nil) // The layout may have been read while the tables were incomplete.
+		r.layout.Store(nil) // Drop the cached query settings, which may have been derived from incomplete tables.
 	}
 	return nil
 }
 
-// migrate runs the migrations from a version on, and the statements that follow them.
+// migrate runs the migrations from the version first on, and then the closing statements, which create the Distributed tables if there are
+// shards.
 func (db *DB) migrate(ctx context.Context, schema Schema, found storedSchema, first int) error {
 	closing := schema.distributedTables()
-	// Usually the stored version shows that a run was interrupted. It does not if completed migrations are repeated, or if Distributed
-	// tables have to be created after the last migration. A comment on schema_migrations then marks the run as unfinished.
+	// If this run is interrupted, the next one has to notice that. Usually it does, because the stored version is still too low. But the
+	// version is already the newest when completed migrations are repeated to restore a lost table, and while the Distributed tables are
+	// created. In those cases, a table comment on schema_migrations marks the run as unfinished.
 	needsComment := first <= found.version || schema.Sharded
 	if needsComment && found.definitions["schema_migrations"] != "" {
 		if err := db.changeSchema(ctx, schema.commentOnMigrations(unfinishedComment+strconv.Itoa(first))); err != nil {
@@ -69,6 +79,7 @@ func (db *DB) migrate(ctx context.Context, schema Schema, found storedSchema, fi
 		// Reset the comment before the last statement. That one creates the Distributed table for schema_migrations, which would copy it.
 		closing = slices.Insert(closing, max(0, len(closing)-1), schema.commentOnMigrations(finishedComment))
 	}
+	// droppedTable is an obsolete table. One migration creates it, and a later one moves its rows elsewhere.
 	_, hasDroppedTable := found.definitions[droppedTable]
 	for version := first; version <= len(migrations); version++ {
 		statements := schema.migration(version)
@@ -88,8 +99,8 @@ func (db *DB) migrate(ctx context.Context, schema Schema, found storedSchema, fi
 	return db.dropUnusedTable(ctx, schema)
 }
 
-// dropUnusedTable drops droppedTable, with shards also its Distributed table. The role that migrates need not have the right to drop
-// tables, so this is no part of a migration. The table then stays, and its rows expire within a day.
+// dropUnusedTable drops droppedTable, with shards also its Distributed table. This is no part of a migration, because the user may lack the
+// right to drop tables. The table then stays, and its rows expire within a day.
 func (db *DB) dropUnusedTable(ctx context.Context, schema Schema) error {
 	for _, database := range slices.Compact([]string{schema.Database, schema.localDatabase()}) {
 		err := db.changeSchema(ctx, fmt.Sprintf("DROP TABLE IF EXISTS %s.%s%s", quoteName(database), droppedTable, schema.onCluster()))
@@ -107,8 +118,9 @@ func (db *DB) dropUnusedTable(ctx context.Context, schema Schema) error {
 // limit back to ClickHouse's default of 150 GiB.
 const wideMerges = "min_parts_to_merge_at_once = 10, merge_selector_base = 10, max_bytes_to_merge_at_max_space_in_pool = 161061273600"
 
+// widenMerges applies wideMerges to the tables with frequent inserts (the busy ones), if ClickHouse is at least 25.3.
 func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
-	if _, known, err := db.hasVersion(ctx, 25, 3); err != nil || !known {
+	if _, isSupported, err := db.hasVersion(ctx, 25, 3); err != nil || !isSupported {
 		return err
 	}
 	for _, table := range tableNames(busy) {
@@ -121,8 +133,8 @@ func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
 }
 
 // Apply runs Create, and then changes the retention and the signal metrics where the schema sets them. It fails if a column is missing or
-// has another type. It does not add a missing column, because its rows would be empty: 0 replicas would delete services, and missing labels
-// would end holds.
+// has another type. It does not add a missing column, because the existing rows would have empty values in it. A service with 0 replicas
+// counts as deleted, and a service without its labels would lose the label with which a person has stopped its resizes.
 func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	ctx = withoutCatchUp(ctx)
 	if err := db.Create(ctx, schema); err != nil {
@@ -152,8 +164,8 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 			return err
 		}
 	}
-	isNarrow := func(table string) bool { return !strings.Contains(found.definitions[table], "merge_selector_base") }
-	if found.version == len(migrations) && slices.ContainsFunc(tableNames(busy), isNarrow) {
+	lacksWideMerges := func(table string) bool { return !strings.Contains(found.definitions[table], "merge_selector_base") }
+	if found.version == len(migrations) && slices.ContainsFunc(tableNames(busy), lacksWideMerges) {
 		return db.widenMerges(ctx, schema) // ClickHouse may have been upgraded, or the last run interrupted.
 	}
 	return nil
@@ -181,9 +193,9 @@ type storedSchema struct {
 	definitions map[string]string // the CREATE statement of each table and view; with shards, those in localDatabase
 	catalog     string            // where the definitions are from: system.tables of this server, or of all
 
-	// replicatedDatabase says that the tables are in a database with the engine Replicated. ClickHouse then sets up new replicas by
-	// itself, and one replica at a time computes usage. Samples that reach that replica more than two minutes late are left to the
-	// hourly view.
+	// replicatedDatabase says that the tables are in a database with the engine Replicated. ClickHouse then sets up new replicas by itself,
+	// and one replica at a time computes usage. If samples reach that replica more than two minutes late, their usage is computed only by
+	// missed_usage_view, which runs hourly.
 	replicatedDatabase bool
 }
 
@@ -209,8 +221,8 @@ func (db *DB) inspect(ctx context.Context) (storedSchema, error) {
 // readCatalog reads the definitions of the tables from a catalog, which is system.tables of one server or of all. The version in its result
 // is only 0 (no tables) or 1; inspect reads the real one.
 //
-// front has the definitions in the database that queries use. With shards, these are the Distributed tables, while found has the tables
-// behind them.
+// The result front has the definitions in the database that queries use. With shards, these are the Distributed tables, while found has the
+// tables behind them.
 func (db *DB) readCatalog(ctx context.Context, catalog string) (found storedSchema, front map[string]string, err error) {
 	found.catalog = catalog
 	front, err = db.definitions(ctx, catalog, db.config.Database)

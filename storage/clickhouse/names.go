@@ -9,11 +9,14 @@ import (
 )
 
 // This file puts the names of services into queries.
+//
+// A service is one container of one workload, and its name is the column service of most tables. A name is valid if it is UTF-8 without
+// control characters, and neither empty nor too long.
 
 // namesPerQuery bounds the memory of a query.
 const namesPerQuery = 500
 
-// hasValidName is model.ValidName as an SQL condition on the column service.
+// hasValidName is the SQL condition that the column service holds a valid name. It has to agree with model.ValidName.
 var hasValidName = fmt.Sprintf(`isValidUTF8(service) AND lengthUTF8(service) BETWEEN 1 AND %d AND NOT match(service, '\\p{Cc}')`, model.MaxNameLength)
 
 // validNames returns the valid names, sorted and each once. An invalid one may be too long for a query.
@@ -53,8 +56,9 @@ func selectPosition(names []string) string {
 	return "WITH " + nameList(names) + " AS names SELECT " + positionAmong(names)
 }
 
-// positionAmong returns the SQL for the index of a row's service in names. For a single service it is a constant. Such a query is often
-// urgent, and each SQL function adds to the time that ClickHouse needs to plan it.
+// positionAmong returns the SQL for the index of a row's service in names. The query has to define the list names, as selectPosition does.
+// For a single service the index is a constant. Such a query often follows an OOM kill, so it has to be fast, and each SQL function adds to
+// the time that ClickHouse needs to analyse it.
 func positionAmong(names []string) string {
 	if len(names) == 1 {
 		return "toUInt32(0)"

@@ -12,7 +12,10 @@ import (
 
 // Most tables are optional: if one is missing, or the user lacks the right to it, Tidemark still raises memory after an OOM kill. But the
 // table's rows might have forbidden a scale-down, so the scale-downs that depend on it are held back. This file records which tables cannot
-// be used, and marks the histories accordingly. tables.go says which tables are optional.
+// be used, and notes that in the history of each service, which is the input from which its recommendation is computed.
+//
+// A failure is remembered in three places. db.failingTables holds back scale-downs of all services. h.unreadable does so only for the
+// histories h of one read. db.failedReads holds back nothing, and only makes CheckOptional examine the table.
 
 // tolerate takes the result of a query on an optional table. If the table is missing or forbidden (ErrSetup), it records that and returns
 // nil. The scale-downs that depend on the table are then held back for all services, until such a query succeeds or CheckOptional finds the
@@ -51,8 +54,11 @@ func (db *DB) holdForTables(h *histories) {
 	}
 }
 
-// hold records in a history that the table cannot be used.
+// hold records in a history that the table cannot be used. The table's traits holdsCPU and holdsMemory say which resources must not be
+// scaled down without it.
 func (t Table) hold(h *model.History) {
+	// adjustmentsTable records why Tidemark has changed a size. Without it, CPU that is added only for a surge of load would later look
+	// like a person's raise, so CausesUnknown keeps the recommender from adding any.
 	h.CausesUnknown = h.CausesUnknown || t.Name == adjustmentsTable
 	if t.is(holdsCPU) {
 		h.MissingTables[size.CPU] = t.Name
@@ -71,8 +77,9 @@ func (db *DB) insertOptional(ctx context.Context, table, columns string, rows []
 }
 
 // insertThroughViews runs an insert into a table from which materialized views fill other tables. ClickHouse refuses the insert if any of
-// those other tables is missing, so it is then repeated with a setting that skips their views. It is not repeated while
-// recommendation_signals cannot be used, because the signals would be lost.
+// those other tables is missing, so it is then repeated with a setting that skips their views. One of the views copies signals, such as OOM
+// kills, to recommendation_signals. The insert is not repeated while that table cannot be used, because it would succeed and the signals
+// would be lost.
 func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Context) error) error {
 	err := insert(ctx)
 	if !errors.Is(err, ErrSetup) || db.checkTable(ctx, "recommendation_signals") != nil {
@@ -84,10 +91,11 @@ func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Contex
 	return nil
 }
 
-// CheckOptional returns a sentence for each optional table that is missing, and for each to which the server lacks a right. It needs
-// only one query while all are in order, as it only tries the tables that the user cannot see or whose queries have failed.
+// CheckOptional returns a sentence for each optional table that is missing, and for each that Tidemark's ClickHouse user has no right to
+// use. It examines only the tables that the user cannot see or whose queries have failed, so normally it needs a single query.
 func (db *DB) CheckOptional(ctx context.Context) (missing, forbidden []string, err error) {
-	states, err := db.readTableStates(ctx, 0) // Checks are rare, so a problem that a cached reading misses would stay hidden for long.
+	// Accept no cached list of tables (a maximum age of 0). Checks are rare, so a problem that the cache misses would stay hidden for long.
+	states, err := db.readTableStates(ctx, 0)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -115,5 +123,6 @@ func (db *DB) CheckOptional(ctx context.Context) (missing, forbidden []string, e
 			return nil, nil, err
 		}
 	}
+	// targetsWarning adds a sentence while Tidemark cannot find out from which time on the stored causes of resizes are complete.
 	return missing, append(forbidden, db.targetsWarning()...), nil
 }

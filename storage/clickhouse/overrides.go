@@ -10,11 +10,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// An override is what a person has set for a time: a hold, which stops all changes of a service, or a pin or a minimum for its size. To
-// release an override is to end it early. That writes a second row with the same ID, which replaces the first.
+// An override is what a person has set for a time: a hold, which stops all changes of a service, a pin, which fixes its size, or a minimum
+// for its size. A hold can also name a pattern instead of one service, and the column service is then empty. To release an override is to
+// end it early. That writes a second row with the same ID, which replaces the first.
 
 const (
-	maxReasonLength = 500 // as in the API
+	maxReasonLength = 500 // of the reason that a person gives; the API has the same limit
 
 	overridesTable  = "service_overrides"
 	overrideColumns = "id, kind, service, pattern, tenants, cpu_millis, memory_bytes, replicas, cpu_limit_millis, memory_limit_bytes, at_least, forced, " +
@@ -49,13 +50,14 @@ func (db *DB) OverridesVersion(ctx context.Context) (version string, err error) 
 
 // OverrideFilter selects overrides.
 type OverrideFilter struct {
-	NotEndedAt time.Time
-	Services   []string // if there are any, only their overrides and those of patterns
-	ID         string   // if it is set, only that one
+	NotEndedAt time.Time // leaves out the overrides that have ended or were released before this time
+	Services   []string  // if not empty, selects only the overrides of these services and those with a pattern
+	ID         string    // if not empty, selects only the override with this ID
 }
 
 // prewhere returns the filter's conditions on the columns that a release does not change. They are true for both rows of an override or for
-// neither. So ClickHouse may check them before FINAL picks the later row, and then reads little of a table that is full of ended pins.
+// neither. So they are safe in PREWHERE, which ClickHouse checks before FINAL picks the later of the two rows. ClickHouse then reads little
+// of a table that is full of ended pins.
 func (f OverrideFilter) prewhere() string {
 	conditions := fmt.Sprintf("ifNull(end_time >= toDateTime(%d), true)", f.NotEndedAt.Unix())
 	if len(f.Services) > 0 {
@@ -67,7 +69,8 @@ func (f OverrideFilter) prewhere() string {
 	return conditions
 }
 
-// Overrides yields the valid overrides that a filter selects, in any order.
+// Overrides yields the valid overrides that a filter selects, in any order. Other programs can write anything into the table, so amounts
+// and texts are cleaned. The tokens are the names of API tokens, not secrets.
 func (db *DB) Overrides(ctx context.Context, filter OverrideFilter, yield func(*model.Override)) error {
 	var (
 		row                     model.Override
@@ -101,18 +104,19 @@ func (db *DB) Overrides(ctx context.Context, filter OverrideFilter, yield func(*
 		if o.IsValid() {
 			yield(&o)
 		}
+		// Reset what the driver would otherwise reuse for the next row, or leave unchanged for a NULL.
 		row.Tenants, end, released = nil, nil, nil
 	}, &row.ID, &row.Kind, &row.Service, &row.Pattern, &row.Tenants, &cpu, &memory, &replicas, &cpuLimit, &memoryLimit, &row.AtLeast, &row.Forced,
 		&row.Start, &end, &row.Created.Time, &row.Created.Author, &row.Created.Token, &row.Created.Reason,
 		&released, &row.Released.Author, &row.Released.Token, &row.Released.Reason)
 }
 
-// PastTargets returns the changes that agents were told to make, by service.
+// PastTargets returns, by service, the past recommendations that told an agent to change the size. The size to apply is called the target.
 func (db *DB) PastTargets(ctx context.Context, services []string) (map[string][]recommender.PastTarget, error) {
 	targets := map[string][]recommender.PastTarget{}
 	for _, batch := range nameBatches(services) {
-		changes := " AND (target_cpu_millis, target_memory_bytes, target_replicas) != (current_cpu_millis, current_memory_bytes, current_replicas)"
-		err := db.readRevisions(ctx, oneOf(batch)+changes, func(r Revision) {
+		isChange := " AND (target_cpu_millis, target_memory_bytes, target_replicas) != (current_cpu_millis, current_memory_bytes, current_replicas)"
+		err := db.readRevisions(ctx, oneOf(batch)+isChange, func(r Revision) {
 			targets[r.Service] = append(targets[r.Service], recommender.PastTarget{Time: time.UnixMicro(r.Number), Current: r.Current, Target: r.Target})
 		})
 		if err != nil {

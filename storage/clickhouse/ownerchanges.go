@@ -12,10 +12,11 @@ import (
 )
 
 // A person can export Tidemark's recommendations and commit them to Git. The new size then arrives as a change by the service's owner, and
-// it may never have been a target for an agent. This file reads the scale-downs that were recommended in the past, so that such a change is
-// recognized as following a recommendation, and not taken for the owner's own choice.
+// no agent (the program that applies recommendations) may ever have been told to apply it. This file reads the scale-downs that were
+// recommended in the past, so that such a change is recognized as following a recommendation, and not taken for the owner's own choice.
 
-// hasOwnersScaleDown reports whether a person has lowered a request in one of the new changes.
+// hasOwnersScaleDown reports whether the service's owner has lowered a request. l.changes are the sizes that the service has had, oldest
+// first. Those up to l.lastCached come from a cache and already have their causes, so only the later ones are examined.
 func (l *changeList) hasOwnersScaleDown() bool {
 	for i := l.lastCached + 1; i < len(l.changes); i++ {
 		from, to := l.changes[i-1].Size, l.changes[i].Size
@@ -27,26 +28,26 @@ func (l *changeList) hasOwnersScaleDown() bool {
 	return false
 }
 
-// readRecommended adds to each list every CPU or memory request that was recommended below the request of that time, with the time at which
-// it was first recommended.
+// readRecommended adds the recommended scale-downs to the list of each service: every CPU or memory request that was recommended while the
+// service had a higher one, with the time at which it was first recommended. If the table is missing or forbidden, that is noted in h.
 func (db *DB) readRecommended(ctx context.Context, h *histories, lists []*changeList) error {
 	const table = "service_recommendation_history"
 	if len(lists) == 0 {
 		return nil
 	}
 	var (
-		position    uint32
-		revision    int64
-		recommended size.Size
+		position    uint32    // the index of the row's service in lists
+		revision    int64     // the time of the recommendation, in Unix microseconds
+		recommended size.Size // 0 for a resource that was not to be lowered
 	)
 	sql := fmt.Sprintf(`%s, min(revision),
 			toInt64(if(recommended_cpu_millis < current_cpu_millis, recommended_cpu_millis, 0)) AS cpu,
 			toInt64(if(recommended_memory_bytes < current_memory_bytes, recommended_memory_bytes, 0)) AS bytes
 		FROM %s WHERE service IN names AND cpu + bytes > 0 GROUP BY service, cpu, bytes`, selectPosition(namesOf(lists)), db.table(table))
 	return db.tolerateRead(h, table, db.scan(ctx, sql, func() {
-		for r, cause := range []string{size.CPU: reason.NeedsLessCPU, size.Memory: reason.NeedsLessMemory} {
-			if request := recommended.Get(size.Resource(r)); request > 0 {
-				targets := &lists[position].targets.ByResource[r]
+		for resource, cause := range []string{size.CPU: reason.NeedsLessCPU, size.Memory: reason.NeedsLessMemory} {
+			if request := recommended.Get(size.Resource(resource)); request > 0 {
+				targets := &lists[position].targets.ByResource[resource]
 				targets.Recommended = append(targets.Recommended, follow.Target{Time: time.UnixMicro(revision), Cause: cause, Goal: follow.Amount{Request: request}})
 			}
 		}

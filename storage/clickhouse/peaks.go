@@ -17,8 +17,13 @@ import (
 )
 
 // The CPU usage of a ten-minute slot is a median, which hides short bursts. The table service_cpu_peaks has the highest CPU sample of each
-// slot, and whether a replica was starting in it. This file stores and reads that table, and reads the memory peaks from before the usual
-// window of usage. Only some services need these, so the functions named needs... decide for whom they are read.
+// slot, and whether a replica was starting in it. This file stores and reads that table, and reads the memory peaks from before the window
+// of usage, which is the last 8 days (recommender.Window). Only some services need these, so the functions named needs... decide for whom
+// they are read.
+//
+// The results go into the history of each service, from which its recommendation is computed. A start is the first half hour of a replica,
+// in which it may need much more CPU than later. A pin or a minimum is a size that a person has set for a time. A person can also declare
+// the input of a period wrong (discard it).
 
 func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.Slot) error {
 	var rows [][]any
@@ -32,7 +37,7 @@ func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.S
 	return db.insertOptional(ctx, "service_cpu_peaks", "service, slot, cpu_millis, starting", rows)
 }
 
-// readCPUPeaks sets CPUPeakMillis and Starting in the usage that has been read.
+// readCPUPeaks sets CPUPeakMillis and Starting in the slots of usage that have already been read into h.
 func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -50,20 +55,22 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 	sql := fmt.Sprintf("%s, toUnixTimestamp(slot), CAST(cpu_millis, 'UInt32'), CAST(starting, 'UInt8') FROM %s WHERE service IN names AND slot >= toDateTime(%d)",
 		selectPosition(services), db.table("service_cpu_peaks"), h.now.Add(-recommender.Window).Unix())
 	return db.tolerateRead(h, "service_cpu_peaks", db.query(ctx, sql, func(i int) { // needs no lock, as no other query touches these fields
-		if same := slotsWithin(usage[position[i]], int64(start[i]), 1); len(same) > 0 {
-			slot := &same[0]
+		if matching := slotsWithin(usage[position[i]], int64(start[i]), 1); len(matching) > 0 {
+			slot := &matching[0]
 			slot.CPUPeakMillis = max(slot.CPUPeakMillis, model.ValidSize(peak[i], 0, 0).CPUMillis)
 			slot.Starting = slot.Starting || starting[i] > 0
 		}
 	}, &position, &start, &peak, &starting))
 }
 
-// needsCPUPeaks reports whether the service needs an older start, or has an autoscaler that goes by CPU.
+// needsCPUPeaks reports whether the recommender uses the CPU peaks of a service. It does if the service's starts matter, and if a
+// horizontal autoscaler scales the service by CPU.
 func needsCPUPeaks(h *model.History) bool {
 	return needsOlderStart(h) || strings.Contains(h.Labels[labelname.AutoscalerTargets], "cpu")
 }
 
-// needsOlderStart reports whether the service's last start matters even if it was before the window of usage.
+// needsOlderStart reports whether the service's last start matters even if it was before the window of usage. It does under a CPU limit,
+// which could throttle the next start, and in the case of hasMemoryOverride.
 func needsOlderStart(h *model.History) bool { return hasCPULimit(h) || hasMemoryOverride(h) }
 
 // hasMemoryOverride reports whether a pin or a minimum has caused the last change of memory. How that change is reverted depends on whether
@@ -78,7 +85,8 @@ func hasMemoryOverride(h *model.History) bool {
 }
 
 // needsStarts reports whether the recommender needs to know when replicas have started. That is so if a pin or a minimum has set the
-// service's memory, or if the service has had both a scale-down of memory and a signal, a crash or thrashing.
+// service's memory, or if the service has had both a scale-down of memory and a sign of too little memory: a signal such as an OOM kill, a
+// crash, or thrashing of the page cache.
 func needsStarts(h *model.History) bool {
 	if hasMemoryOverride(h) {
 		return true
@@ -86,12 +94,14 @@ func needsStarts(h *model.History) bool {
 	hasIncident := len(h.Signals) > 0 || slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool {
 		return t.Kind == recommender.IncidentCrash || t.Kind == recommender.IncidentThrashing
 	})
+	// The changes are oldest first. If they are not also sorted by memory (the limit, or else the request), memory has been scaled down.
 	return hasIncident && !slices.IsSortedFunc(h.Changes, func(a, b recommender.Change) int {
 		return cmp.Compare(cmp.Or(a.Limits.MemoryBytes, a.Size.MemoryBytes), cmp.Or(b.Limits.MemoryBytes, b.Size.MemoryBytes))
 	})
 }
 
-// slotInPeriod is the argument of discards.condition that tests whether a row's slot overlaps a discarded period.
+// slotInPeriod is the SQL that tests whether a row's slot overlaps a discarded period. d.1 and d.2 are the start and the end of that period
+// in Unix milliseconds, as discards.condition defines them.
 var slotInPeriod = fmt.Sprintf("1000 * toInt64(slot) BETWEEN d.1 - %d AND d.2", recommender.SlotLength.Milliseconds()-1)
 
 // readOlderStart reads the CPU peaks of the last slots before the window of usage in which a replica was starting. Few rows are of starts,
@@ -117,7 +127,7 @@ func (db *DB) readOlderStart(ctx context.Context, h *histories, services []strin
 	}, &service, &start, &peak))
 }
 
-// readStarts reads the last slot of each hour in which a replica was starting.
+// readStarts reads when replicas were starting, as far back as signals are read (signalWindow). It keeps the last such slot of each hour.
 func (db *DB) readStarts(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -151,6 +161,7 @@ func (db *DB) MemoryPeaks(ctx context.Context, services []string, start, end tim
 		memory   uint64
 		replicas uint16
 	)
+	// kept is the SQL condition that a slot is not discarded. In the query, peak is a tuple of the memory, the slot and the replicas.
 	err := db.readKeptSlots(services, start, func(kept, _ string) error {
 		sql := fmt.Sprintf(`SELECT service, peak.2, peak.1, peak.3 FROM (
 			SELECT service, arrayPartialReverseSort(2, groupArray((memory_bytes, toUnixTimestamp(slot), memory_replicas))) AS slots

@@ -14,6 +14,10 @@ import (
 )
 
 // This file finds out which migrations have to run, so that an upgrade with nothing to migrate changes nothing.
+//
+// Migrations are numbered from 1, and each may run any number of times. Besides those above the stored version, completed ones are repeated
+// if a table or view is missing or outdated. Schema is what the user asks for, and storedSchema is what exists. With shards, the rows are
+// in schema.localDatabase(), and schema.Database has Distributed tables that forward to the shards.
 
 // skipUnavailable makes the queries of a context leave out the servers that are down, and read those that are behind.
 func skipUnavailable(ctx context.Context) context.Context {
@@ -22,7 +26,8 @@ func skipUnavailable(ctx context.Context) context.Context {
 	return overrideSettings(ctx, settings)
 }
 
-// inspectAvailable is inspect for a cluster in which a shard may be down, or may have lost its tables.
+// inspectAvailable returns the existing tables and their version. Unlike inspect, it also works while a shard is down or has lost its
+// tables.
 func (db *DB) inspectAvailable(ctx context.Context, schema Schema) (storedSchema, error) {
 	if schema.Cluster == "" {
 		return db.inspect(ctx)
@@ -38,16 +43,18 @@ func (db *DB) inspectAvailable(ctx context.Context, schema Schema) (storedSchema
 	return found, err
 }
 
-// firstPending returns the first migration that has to run on any server of the cluster that answers.
+// firstPending returns the first migration that has to run on any server of the cluster that answers. A result above len(migrations) means
+// that none has to run.
 func (db *DB) firstPending(ctx context.Context, schema Schema, found storedSchema) (int, error) {
 	if found.version > len(migrations) {
-		return found.version + 1, nil
+		return found.version + 1, nil // A newer release has migrated the tables, so leave them alone.
 	}
 	first := found.firstPending(schema)
 	if schema.Cluster == "" || first == 1 {
 		return first, nil
 	}
-	// Each server answers with one row, also if it has no tables.
+	// Each server answers with one row, also if it has no tables. definitions maps its tables with rows to their CREATE statements, and
+	// front lists its Distributed tables.
 	sql := fmt.Sprintf(`SELECT definitions, front FROM clusterAllReplicas(%s, view(
 		SELECT CAST(groupArrayIf((name, create_table_query), database = %s), 'Map(String, String)') AS definitions, groupArrayIf(name, database = %s) AS front
 		FROM system.tables WHERE database IN (%[2]s, %[3]s)))`, quoteText(schema.Cluster), quoteText(schema.localDatabase()), quoteText(schema.Database))
@@ -56,7 +63,7 @@ func (db *DB) firstPending(ctx context.Context, schema Schema, found storedSchem
 	err := db.scan(skipUnavailable(ctx), sql, func() {
 		first = min(first, server.firstPending(schema))
 		if schema.Sharded && lacksDistributedTable(frontTables) {
-			first = min(first, len(migrations)) // These tables are created after the last migration.
+			first = min(first, len(migrations)) // Repeat the last migration, as these tables are created after it.
 		}
 	}, &server.definitions, &frontTables)
 	if errors.Is(err, ErrSetup) || errors.Is(err, ErrQuery) {
@@ -79,6 +86,7 @@ func (s storedSchema) firstPending(schema Schema) int {
 	if s.hasRevertedSignals() {
 		first = min(first, 2)
 	}
+	// droppedTable is obsolete: a migration creates it, but it is dropped after the last one.
 	isMissing := func(statement string) bool {
 		table := createdTable(statement)
 		_, exists := s.definitions[table]
@@ -93,6 +101,7 @@ func (s storedSchema) firstPending(schema Schema) int {
 }
 
 // hasRevertedSignals reports whether recommendation_signals_view has its definition from migration 1, although later migrations have run.
+// That happens if the view was dropped, and only migration 1 has created it again. Migration 2 adds the metric that is looked for here.
 func (s storedSchema) hasRevertedSignals() bool {
 	return s.version >= 2 && !strings.Contains(s.definitions["recommendation_signals_view"], model.MetricMemoryNearLimit)
 }
@@ -117,7 +126,8 @@ func (s storedSchema) interruptedFrom() (version int, ok bool) {
 		return version, true
 	}
 	// A run can also be interrupted without leaving the comment, as when somebody runs the output of `schema print`. The views show that:
-	// migrations 8 and 14 write definitions that migration 20 replaces, so they must be gone from version 20 on.
+	// migrations 8 and 14 write definitions that migration 20 replaces, so those definitions must be gone from version 20 on. The texts
+	// below tell the old definitions from the new ones. If an old one is found, repeat from migration 8.
 	if s.version < 20 || s.version > len(migrations) {
 		return 0, false
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// Other programs may write to the tables, so Tidemark's server and its source of signals look for new rows every few seconds. To keep that
-// cheap, one shared query on system.tables reads the number of rows and bytes of every table. A loop runs its own query only when those
-// numbers have changed for its tables.
+// Other programs may write to the tables, so Tidemark's server and its source of signals (the component that watches for events such as OOM
+// kills) look for new rows every few seconds. To keep that cheap, one shared query on system.tables reads the number of rows and bytes of
+// every table. A loop runs its own query only when those numbers have changed for its tables.
 
 // Subject is the set of tables that a Poll watches.
 type Subject struct {
@@ -21,20 +21,23 @@ type Subject struct {
 	// maxInterval is the longest time between two reads while the tables show no change. The numbers of rows and bytes do not show
 	// everything, such as a revoked grant.
 	maxInterval time.Duration
-	// waitsForReplicas says that the reader first waits for the rows of other ClickHouse replicas. A replica that is behind shows no
-	// change, so on replicated tables the poll is always due.
+	// waitsForReplicas says that the loop's own query first makes ClickHouse fetch the rows of its other replicas. Until then, the local
+	// numbers of rows and bytes may show no change. So on replicated tables (db.canSync), the poll is always due.
 	waitsForReplicas bool
 }
 
 // The subjects. All of them count as changed after an outage or a restart of ClickHouse.
+//
+// SubjectUsage is read every minute because its loop looks for a failed materialized view, which changes no table. SubjectDamage is for the
+// search for broken data files. It has no tables, because ClickHouse finds most such files when it starts.
 var (
 	SubjectSizes      = Subject{tables: []string{"service_allocations"}, maxInterval: 5 * time.Minute}
 	SubjectRevisions  = Subject{tables: []string{"service_recommendation_history"}, maxInterval: 5 * time.Minute}
 	SubjectOverrides  = Subject{tables: []string{overridesTable}, maxInterval: 5 * time.Minute}
 	SubjectComponents = Subject{tables: []string{"component_reports"}, maxInterval: time.Minute}
 	SubjectServers    = Subject{tables: []string{serversTable}, maxInterval: 5 * time.Minute, waitsForReplicas: true}
-	SubjectUsage      = Subject{tables: []string{"service_usage"}, maxInterval: time.Minute} // A view that fails changes no table.
-	SubjectDamage     = Subject{maxInterval: time.Minute}                                    // ClickHouse finds most broken parts when it starts.
+	SubjectUsage      = Subject{tables: []string{"service_usage"}, maxInterval: time.Minute}
+	SubjectDamage     = Subject{maxInterval: time.Minute}
 
 	subjectSignals = Subject{tables: []string{"recommendation_signals"}, maxInterval: 5 * time.Minute}
 )
@@ -47,10 +50,10 @@ const tableStatesLifetime = 2500 * time.Millisecond
 type Poll struct {
 	db      *DB
 	subject Subject
-	maxAge  time.Duration
+	maxAge  time.Duration // how old a shared reading of system.tables may be; 0 to read it anew each time
 
-	version string // the result of versionOf at the last read; empty if it is unknown
-	read    time.Time
+	version string    // the result of versionOf at the last read; empty if it is unknown
+	read    time.Time // when IsDue last returned true
 }
 
 // NewPoll returns a poll that is due at once.
@@ -104,9 +107,9 @@ type tableStates struct {
 	byTable map[string]string // "ROWS/BYTES" of each table that the user can see; "" for a table without counts
 	err     error
 
-	epoch   int // rises whenever ClickHouse may have been restarted or replaced
-	uptime  uint32
-	replica *replica
+	epoch   int      // rises whenever ClickHouse may have been restarted or replaced
+	uptime  uint32   // of ClickHouse, in seconds; it falls with a restart
+	replica *replica // the ClickHouse server that has answered
 }
 
 // sharedStates holds the latest tableStates.
@@ -131,30 +134,31 @@ func (db *DB) readTableStates(ctx context.Context, maxAge time.Duration) (tableS
 		return before, before.err
 	}
 
-	now := tableStates{time: time.Now(), byTable: map[string]string{}, epoch: before.epoch}
+	reading := tableStates{time: time.Now(), byTable: map[string]string{}, epoch: before.epoch}
 	var (
 		name        string
 		rows, bytes *uint64
 	)
 	// The bytes are read too, because the number of rows stays the same when one row replaces another.
 	sql := "SELECT name, total_rows, total_bytes, uptime() FROM system.tables WHERE database = " + quoteText(db.config.Database)
-	now.err = db.scan(ctx, sql, func() {
-		now.byTable[name] = ""
+	reading.err = db.scan(ctx, sql, func() {
+		reading.byTable[name] = ""
 		if rows != nil && bytes != nil {
-			now.byTable[name] = fmt.Sprint(*rows, "/", *bytes)
+			reading.byTable[name] = fmt.Sprint(*rows, "/", *bytes)
 		}
-		rows, bytes = nil, nil
-	}, &name, &rows, &bytes, &now.uptime)
-	now.replica = db.replica.Load()
-	isSameServer := now.replica == before.replica && now.uptime >= before.uptime
+		rows, bytes = nil, nil // A NULL in the next row might leave them unchanged.
+	}, &name, &rows, &bytes, &reading.uptime)
+	reading.replica = db.replica.Load()
+	isSameServer := reading.replica == before.replica && reading.uptime >= before.uptime
 	if before.err != nil || !isSameServer {
-		now.epoch++
+		reading.epoch++
 	}
-	db.states.latest = now
-	return now, now.err
+	db.states.latest = reading
+	return reading, reading.err
 }
 
-// RecentSignals caches the result of DB.Signals for a loop that calls it repeatedly. It is not safe for concurrent use.
+// RecentSignals caches the result of DB.Signals, which lists the services with recent signals, for a loop that calls it repeatedly. It is
+// not safe for concurrent use.
 type RecentSignals struct {
 	poll  Poll
 	found []model.Arrival

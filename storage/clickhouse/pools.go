@@ -13,8 +13,9 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// Sources report the nodes of each cluster. This file stores the latest whole report in node_reports, and one row for each node pool and
-// hour in node_pools, from which the cost of the cluster over time is computed.
+// A source is a program that sends measurements to Tidemark. Sources also report the nodes of each Kubernetes cluster, and several may
+// report the same cluster. This file stores the latest whole report in node_reports, and one row for each node pool and hour in node_pools,
+// from which the cost of the cluster over time is computed.
 
 const (
 	// maxNodeReports is how many reports are read, the newest first.
@@ -31,12 +32,12 @@ type PoolHour struct {
 	Pool               string
 	Nodes              int64
 	Capacity, Requests nodepool.Resources
-	OwnCost            float64 // of a month; 0 unless its nodes have prices of their own
+	OwnCost            float64 // per month; 0 unless the source has reported prices for the nodes, as from OpenCost
 
-	reported time.Time
+	reported time.Time // the exact time of the report within the hour
 }
 
-// MeasurePools returns the rows for the nodes that one cluster has at a time.
+// MeasurePools groups the nodes of one cluster by pool, and returns the sums of each pool. at is the time of the report.
 func MeasurePools(nodes []nodepool.Node, at time.Time) (hours []PoolHour) {
 	for _, pool := range nodepool.Measure(nodes, nodepool.Prices{}) {
 		hours = append(hours, PoolHour{
@@ -64,7 +65,7 @@ func (db *DB) SaveNodes(ctx context.Context, report *tidemarkv1.WriteNodesReques
 	// be dated after it.
 	var latest time.Time
 	sql := fmt.Sprintf("SELECT max(reported_at) FROM %s WHERE cluster = %s AND source = %s", db.table("node_reports"), quoteText(cluster), quoteText(source))
-	if err := db.scanOne(ctx, sql, &latest); err != nil && !IsForbidden(err) { // A source's user may only write.
+	if err := db.scanOne(ctx, sql, &latest); err != nil && !IsForbidden(err) { // A source's ClickHouse user may lack SELECT.
 		return err
 	}
 	if model.IsAhead(latest) {
@@ -92,7 +93,8 @@ type NodeReport struct {
 }
 
 // NodeReports returns the newest valid report of each source and cluster from the last seven days. It first looks up their times and then
-// reads each report. FINAL would also read each older report that has not been merged away, and one may have megabytes.
+// reads each report. A single query with FINAL would also read each replaced report that ClickHouse has not deleted yet, and a report can
+// have megabytes.
 func (db *DB) NodeReports(ctx context.Context) (reports []NodeReport, err error) {
 	var (
 		conditions               []string
@@ -128,6 +130,7 @@ func (db *DB) PoolHours(ctx context.Context, cluster, source string, since time.
 	sql := fmt.Sprintf("SELECT %s FROM %s FINAL WHERE cluster = %s AND source = %s AND hour >= toDateTime(%d) ORDER BY hour, reported_at DESC, pool",
 		poolColumns, db.table("node_pools"), quoteText(cluster), quoteText(source), since.Unix())
 	err = db.queryReport(ctx, sql, func() {
+		// The rows of an hour arrive with the newest report first, so hours[last][0] has the time of that hour's last report.
 		switch last := len(hours) - 1; {
 		case last < 0 || !hours[last][0].Hour.Equal(h.Hour):
 			hours = append(hours, []PoolHour{h})

@@ -11,6 +11,9 @@ import (
 
 // A signal such as an OOM kill is first stored, and then its service is evaluated. Half of the evaluation's queries read usage, which the
 // signal does not change. This file runs those queries while the signal is being stored, so that the answer comes sooner.
+//
+// An evaluation reads its input, the history of the service, with DB.Histories. Usage comes in slots of ten minutes. The one current
+// prefetch is kept in db.prefetch.
 
 // prefetchLifetime is how soon after a prefetch the evaluation has to begin. A later evaluation reads the usage itself.
 const prefetchLifetime = time.Second
@@ -38,11 +41,12 @@ func (db *DB) Prefetch(ctx context.Context, service string) {
 	}
 	go func() {
 		defer close(prefetch.done)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*prefetchLifetime) // The evaluation outlives the caller.
+		// The caller's request may end before the evaluation begins, so its context must not cancel the read.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*prefetchLifetime)
 		defer cancel()
-		stop := context.AfterFunc(db.lifetime, cancel)
+		stop := context.AfterFunc(db.lifetime, cancel) // Closing the DB does cancel it.
 		defer stop()
-		prefetch.usage = db.readWholeUsage(withoutPrewhere(ctx), service)
+		prefetch.usage = db.readWholeUsage(withoutPrewhere(ctx), service) // the same query settings as in an evaluation
 	}()
 }
 
@@ -55,7 +59,7 @@ func (db *DB) readWholeUsage(ctx context.Context, service string) []recommender.
 			return nil
 		}
 	}
-	if h.hasUnreadable() {
+	if h.hasUnreadable() { // The reads above do not fail for a missing or forbidden optional table, but only note it.
 		return nil
 	}
 	return h.found[service].Usage
@@ -68,6 +72,7 @@ func (db *DB) takePrefetch(services []string, now time.Time) *usagePrefetch {
 	if prefetch == nil || !slices.Contains(services, prefetch.service) {
 		return nil
 	}
+	// Remove the prefetch even if it turns out to be unusable, so that the next one can start.
 	if !db.prefetch.CompareAndSwap(prefetch, nil) {
 		return nil
 	}
@@ -78,7 +83,7 @@ func (db *DB) takePrefetch(services []string, now time.Time) *usagePrefetch {
 }
 
 // addTo waits for the prefetch, and puts its usage into a history whose other parts have been read. It returns false if the prefetch has no
-// usage, or if the service has discarded input, which the prefetch did not leave out.
+// usage, or if a person has declared some of the service's input wrong (discarded it), because the prefetch did not leave that input out.
 func (p *usagePrefetch) addTo(h *histories) bool {
 	<-p.done
 	if p.usage == nil || len(h.discards) > 0 {
@@ -86,7 +91,8 @@ func (p *usagePrefetch) addTo(h *histories) bool {
 	}
 	history := h.history([]byte(p.service))
 	history.Usage = p.usage
-	// Without a prefetch, CPU peaks are read only for services that need them. The recommendation must be the same either way.
+	// Without a prefetch, CPU peaks are read only for services that need them. A prefetch always reads them, as it runs before that need is
+	// known. Remove them again, so that the recommendation is the same either way.
 	if !needsCPUPeaks(history) {
 		for i := range history.Usage {
 			history.Usage[i].CPUPeakMillis, history.Usage[i].Starting = 0, false

@@ -11,8 +11,12 @@ import (
 // presence lists which services of a batch have rows in the tables that are empty for most services. Only those services are then read from
 // each table.
 type presence struct {
+	// Each field names the services that have such rows. Signals are events such as OOM kills, and incidents are events such as crashes.
+	// Settings are the memory settings of programs such as a JVM. Advice comes from external recommenders. Discards are periods whose input
+	// a person has declared wrong.
 	signals, incidents, settings, advice, discards []string
-	// oldRows is each service's number of signals and incidents before signalsCutoff. It shows whether their cached form is still valid.
+	// oldRows is each service's number of signals and incidents before signalsCutoff, about nine days ago. Rows that old are cached, and a
+	// different number shows that the cache is outdated.
 	oldRows map[string]int
 }
 
@@ -24,11 +28,11 @@ func (db *DB) readPresence(ctx context.Context, services []string, now time.Time
 	p := presence{oldRows: map[string]int{}}
 	countOld := "countIf(ts < " + timeSQL(signalsCutoff(now)) + ")"
 	tables := []struct {
-		name, count string
-		services    *[]string
+		name, count string    // count is the SQL for the number that is added to oldRows
+		services    *[]string // the field of p to fill
 	}{
 		{"recommendation_signals", countOld, &p.signals},
-		{"service_trouble", countOld, &p.incidents},
+		{"service_trouble", countOld, &p.incidents}, // the table of incidents
 		{"service_settings", "0", &p.settings},
 		{"service_advice", "0", &p.advice},
 		{"service_group_advice", "0", &p.advice},
@@ -39,7 +43,7 @@ func (db *DB) readPresence(ctx context.Context, services []string, now time.Time
 		selects[i] = fmt.Sprintf("SELECT %d, service, toInt64(%s) FROM %s WHERE service IN names GROUP BY service", i, table.count, db.table(table.name))
 	}
 	var (
-		table   uint8
+		table   uint8 // an index into tables
 		service string
 		rows    int64
 	)
@@ -55,6 +59,6 @@ func (db *DB) readPresence(ctx context.Context, services []string, now time.Time
 	} else if err != nil {
 		return presence{}, err
 	}
-	p.advice = validNames(p.advice) // Both tables of advice add to this list, and with duplicates it may not fit into a query.
+	p.advice = validNames(p.advice) // Remove duplicates: both tables of advice add to this list, which has to fit into a query.
 	return p, nil
 }

@@ -16,8 +16,12 @@ import (
 )
 
 // This file stores recommendations. The table service_recommendations has the latest one of each service, both in columns and as an encoded
-// protobuf message, which is called its record. Its limits, groups and causes are also written to side tables. Materialized views keep the
-// earlier recommendations; see revisions.go.
+// protobuf message, which is called its record. Three side tables repeat parts of it: the limits, the groups (further replicas beside the
+// service, with a size of their own), and the cause of each change. Materialized views keep the earlier recommendations; see revisions.go.
+//
+// A recommendation has a revision, which is its time in Unix microseconds, and four sizes: the current one, what the service needs, what is
+// recommended under its policy, and the target, which is what an agent is to apply now. A model.Change is a recommendation to store. Its
+// OnlyReport says that the revision is stored already, and only the agent's report on it is new.
 
 // Recommendations calls yield with the latest record of each service, deletions of the last day included.
 func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) error {
@@ -34,14 +38,15 @@ func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) err
 }
 
 // LoweredSince returns the services that were told to scale down CPU, memory or replicas since the given time, each with the time of the
-// first such recommendation. A temporary change of CPU does not count, nor does a small change of a memory request that follows the usage
-// (reason.Routine).
+// first such recommendation. Some frequent changes do not count: those of a CPU request that follows the load (reason.FollowsLoad), taking
+// back CPU that was added only for a surge of load, and a small change of a memory request that follows the usage (reason.Routine).
 func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
 	lowered := map[string]time.Time{}
 	var (
 		service string
 		first   int64
 	)
+	// isTemporary is the SQL condition that a row only takes back temporary CPU.
 	read := func(isTemporary string) error {
 		sql := fmt.Sprintf(`SELECT service, min(revision) FROM %s
 			WHERE written_at >= toDateTime(%d) AND revision >= %d AND state != '%s' AND (target_cpu_millis < current_cpu_millis AND NOT (has(reasons, '%s') OR %s)
@@ -49,12 +54,15 @@ func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]tim
 			GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad, isTemporary, reason.Routine)
 		return db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
 	}
+	// The lasting request is the request without the temporary CPU. If that does not fall, the change is no real scale-down.
 	err := read(fmt.Sprintf(`(service, revision) IN (SELECT service, revision FROM %s
 		WHERE resource = 'cpu' AND %s AND is_temporary AND lasting_target_request >= lasting_current_request)`, db.table(adjustmentsTable), writtenSince(since)))
-	if errors.Is(err, ErrSetup) {
+	if errors.Is(err, ErrSetup) { // The side table may be missing or forbidden. Then count those changes too.
 		err = read("false")
 	}
-	if err != nil && db.checkTable(ctx, "recommendation_signals") != nil { // More is wrong than one optional table.
+	// The table of past recommendations is optional. If only that one is unusable, tolerate holds back scale-downs and returns nil. If a
+	// required table such as recommendation_signals is unusable too, the database as a whole is not set up, which is an error.
+	if err != nil && db.checkTable(ctx, "recommendation_signals") != nil {
 		return nil, err
 	}
 	return lowered, db.tolerate("service_recommendation_history", err)
@@ -64,6 +72,8 @@ const stateDeleted = "DELETED"
 
 // SaveRecommendations stores changes, all or none.
 func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) error {
+	// The side rows are written first, so that a stored recommendation has them. Only an urgent raise of memory does not wait for them:
+	// deferSideRows then arranges to write them afterwards.
 	if !db.deferSideRows(ctx, changes) {
 		if err := db.saveSideRows(ctx, changes); err != nil {
 			return err
@@ -80,6 +90,7 @@ func (db *DB) SaveRecommendations(ctx context.Context, changes []model.Change) e
 		for i, reason := range r.GetReasons() {
 			codes[i] = reason.GetCode()
 		}
+		// The table of past records keeps only the start of each, so labelsLast moves the least important field to the end.
 		rows[i] = []any{r.GetService(), r.GetRevision(), string(labelsLast(change.Encoded)), state, r.GetPolicy(), codes}
 		for _, s := range []*tidemarkv1.Size{r.GetCurrent(), r.GetNeed(), r.GetRecommended(), r.GetTarget()} {
 			rows[i] = append(rows[i], uint32(s.GetCpuMillis()), uint64(s.GetMemoryBytes()), uint32(s.GetReplicas()))
@@ -106,7 +117,7 @@ func (db *DB) saveLimits(ctx context.Context, changes []model.Change) error {
 	var rows [][]any
 	for _, change := range changes {
 		r := change.Recommendation
-		if change.Deleted || change.OnlyReport || r.GetCurrentLimits() == nil && r.GetTargetLimits() == nil {
+		if change.Deleted || change.OnlyReport || (r.GetCurrentLimits() == nil && r.GetTargetLimits() == nil) {
 			continue
 		}
 		row := []any{r.GetService(), r.GetRevision()}

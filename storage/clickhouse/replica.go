@@ -17,6 +17,8 @@ import (
 
 // This file chooses the ClickHouse server to connect to, and switches to another if it fails. There may be several addresses, and several
 // servers behind a load balancer at one address.
+//
+// In this file a replica is one of those ClickHouse servers, and not a pod of a workload.
 
 const (
 	// balancerAttempts is how many connections in a row a load balancer may hand to other servers before the current one counts as gone.
@@ -25,17 +27,17 @@ const (
 	hangTime = 10 * time.Second
 )
 
-// errNewReplica says that another server has become the current one. The query has not been sent, because that server has to catch up
-// first. DB.call then tries again.
+// errNewReplica says that another server has become the current one. The query has not been sent, because that server first has to catch
+// up: to fetch the rows that only the other replicas have. DB.call then tries again.
 var errNewReplica = fmt.Errorf("%w: another server has taken over", ErrUnavailable)
 
 // replica is the ClickHouse server that all connections go to. Replicas receive rows at different times, so with connections to several of
 // them a read could miss what has just been written.
 type replica struct {
-	address int    // an index into Config.Addr
-	name    string // tells the servers behind one address apart
-	layout  atomic.Pointer[layout]
-	lag     lag
+	address int                    // an index into Config.Addr
+	name    string                 // tells the servers behind one address apart
+	layout  atomic.Pointer[layout] // the settings that queries need on this server; nil until its tables have been inspected
+	lag     lag                    // what is known about rows that the other replicas have and this one lacks
 
 	ctx   context.Context    // ends when another server is to be used, and closes the connections
 	leave context.CancelFunc // ends ctx
@@ -47,6 +49,7 @@ type loginFunc func(ctx context.Context, conn net.Conn, password string) error
 // connect connects to the current replica. If there is none or it does not answer, connect tries the other addresses, and the first server
 // that answers becomes the current replica.
 func (db *DB) connect(ctx context.Context, login loginFunc) error {
+	// If the current replica fails, count addresses are tried in turn, from the index first on: the one after the current replica's.
 	current, first, count := db.replica.Load(), 0, len(db.config.Addr)
 	var failures error
 	if current != nil {
@@ -57,8 +60,10 @@ func (db *DB) connect(ctx context.Context, login loginFunc) error {
 		if found || ctx.Err() != nil {
 			return err
 		}
-		if failures = err; err != nil {
-			count--
+		// Without an error, the address works but leads only to other servers, so it is tried again at the end.
+		failures = err
+		if err != nil {
+			count-- // Skip the address that has just failed, which would come last.
 			current.leaveIfUnreachable(err)
 		}
 	}
@@ -80,12 +85,14 @@ func (db *DB) connect(ctx context.Context, login loginFunc) error {
 // down. Leaving it makes the next connection treat it as a new server, which has to catch up first. That is needed even if there is no
 // other address.
 func (r *replica) leaveIfUnreachable(err error) {
+	// An exception is an answer from ClickHouse, such as a refused login, so the server is not down.
 	if _, hasAnswered := asException(err); !hasAnswered && r.lag.isReplicated.Load() {
 		r.leave()
 	}
 }
 
-// reconnect dials the replica's address until the same server answers.
+// reconnect dials the replica's address until the same server answers. It returns false without an error if only other servers have
+// answered.
 func (db *DB) reconnect(ctx context.Context, r *replica, login loginFunc) (found bool, err error) {
 	for range balancerAttempts {
 		conn, err := db.connectTo(ctx, db.config.Addr[r.address], login)
@@ -102,7 +109,8 @@ func (db *DB) reconnect(ctx context.Context, r *replica, login loginFunc) (found
 }
 
 // adoptReplica makes the server at the other end of conn the current replica, unless another goroutine has chosen one meanwhile. It keeps
-// the connection only if there was no replica before, and otherwise returns errNewReplica.
+// the connection only if there was no replica before, and the connection leads to the chosen server. Otherwise it returns errNewReplica,
+// because the waiting query was prepared for another server.
 func (db *DB) adoptReplica(previous *replica, address int, conn *serverConn) error {
 	next := &replica{address: address, name: conn.serverName()}
 	next.ctx, next.leave = context.WithCancel(context.Background())
@@ -121,7 +129,7 @@ func (db *DB) adoptReplica(previous *replica, address int, conn *serverConn) err
 }
 
 // isBrokenServer reports whether an error shows a server that accepts connections but does not work. Either it has lost its connection to
-// ClickHouse Keeper, or a query has hung while there is another address to try.
+// ClickHouse Keeper, which coordinates the replicas, or a query has hung while there is another address to try.
 func (db *DB) isBrokenServer(err error, took time.Duration) bool {
 	if exception, ok := asException(err); ok {
 		return slices.Contains([]proto.Error{proto.ErrTableIsReadOnly, proto.ErrKeeperException, proto.ErrNoZookeeper}, exception.Code)
@@ -164,8 +172,8 @@ type serverConn struct {
 	net.Conn
 
 	hello []byte
-	stop  atomic.Pointer[func() bool]
-	left  <-chan struct{} // closed when the replica is left, just before the connection is closed
+	stop  atomic.Pointer[func() bool] // cancels the closing that closeWith has arranged
+	left  <-chan struct{}             // closed when the replica is left, just before the connection is closed
 }
 
 func (c *serverConn) Read(p []byte) (int, error) {
@@ -180,6 +188,7 @@ func (c *serverConn) Read(p []byte) (int, error) {
 // serverName returns the display name from the handshake, which is the server's host name unless it is configured.
 func (c *serverConn) serverName() string {
 	var hello proto.ServerHello
+	// Skip the first byte, which is the type of the packet. After an error, the name is empty.
 	_ = hello.DecodeAware(proto.NewReader(bytes.NewReader(c.hello[min(1, len(c.hello)):])), int(proto.FeatureDisplayName))
 	return hello.DisplayName
 }

@@ -11,6 +11,9 @@ import (
 // This file adds a new ClickHouse server to existing replicated tables, and checks the replicas. The replicas of a table find each other by
 // the table's path in ClickHouse Keeper, which by default contains its UUID. Each CREATE makes a new UUID, so the migrations alone would
 // give a new server empty tables that replicate with no other server.
+//
+// Schema is what the user asks for, and storedSchema is what exists. Schema.localDatabase is the database with the rows. A database with
+// the engine Replicated (replicatedDatabase) needs no help, because ClickHouse sets up its new replicas by itself.
 
 // inspectCluster returns the tables that exist on any server of the cluster, because the connected server may be new and empty. If the
 // other servers cannot be asked, it returns the tables of the connected one, and fails only if that has none.
@@ -23,7 +26,7 @@ func (db *DB) inspectCluster(ctx context.Context, cluster string, local storedSc
 	case err == nil:
 		all.version = max(all.version, local.version)
 		return all, nil
-	case local.definitions["service_allocations"] != "":
+	case local.definitions["service_allocations"] != "": // Every version has this table.
 		return local, nil
 	}
 	return local, fmt.Errorf("this server has no tables, and cannot ask the cluster %s for existing ones: %w; give the user REMOTE ON *.*, "+
@@ -39,16 +42,20 @@ func (db *DB) joinReplicas(ctx context.Context, schema Schema, found storedSchem
 	var (
 		statements                            = []string{"CREATE DATABASE IF NOT EXISTS " + quoteName(schema.localDatabase()) + schema.onCluster()}
 		name, uuid, definition, divergedTable string
-		uuids                                 uint64
+		uuids                                 uint64 // how many different UUIDs the servers have for the table
 	)
+	// Select the tables that exist on fewer servers than the cluster has. found.catalog lists the tables of all servers.
 	sql := fmt.Sprintf(`SELECT name, toString(any(uuid)), any(create_table_query), uniqExact(uuid)
 		FROM (SELECT name, uuid, create_table_query FROM %s WHERE database = %s AND name IN (%s))
 		GROUP BY name HAVING count() < (SELECT count() FROM system.clusters WHERE cluster = %s) ORDER BY name`,
 		found.catalog, quoteText(schema.localDatabase()), quoteTexts(tableNames()), quoteText(schema.Cluster))
 	err := db.scan(ctx, sql, func() {
+		// If the path in Keeper contains the UUID, tables with different UUIDs do not replicate each other, and it is unclear which to
+		// join.
 		if uuids > 1 && strings.Contains(definition, "{uuid}") {
 			divergedTable = name
 		}
+		// Keep the definition from its first column on, and put a new beginning before it that names the UUID and the cluster.
 		_, columns, _ := strings.Cut(definition, " (`")
 		statements = append(statements, fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s.%s UUID %s%s (`%s",
 			quoteName(schema.localDatabase()), name, quoteText(uuid), schema.onCluster(), columns))
@@ -85,6 +92,8 @@ func (db *DB) checkReplicas(ctx context.Context, schema Schema, addProblem func(
 		table                  string
 		total, active, servers uint64
 	)
+	// Select one table that has an inactive replica, or whose number of replicas differs from the number of servers. servers is 0 if the
+	// cluster is unknown.
 	sql := fmt.Sprintf(`WITH (SELECT count() FROM system.clusters WHERE cluster = %s AND shard_num IN
 			(SELECT min(shard_num) FROM system.clusters WHERE cluster = %[1]s AND is_local)) AS servers
 		SELECT table, toUInt64(total_replicas), toUInt64(active_replicas), assumeNotNull(servers) FROM system.replicas
@@ -110,8 +119,8 @@ func (db *DB) checkReplicas(ctx context.Context, schema Schema, addProblem func(
 	return err
 }
 
-// checkReplicatedDatabase returns a sentence if the tables cannot be kept in a database with the engine Replicated. Unreplicated
-// tables that it already has are still migrated, unless the schema asks for a cluster.
+// checkReplicatedDatabase returns a sentence if the tables cannot be kept in a database with the engine Replicated. If that database
+// already has unreplicated tables, they are a problem only if the user has passed --cluster. Otherwise they are migrated as they are.
 func (db *DB) checkReplicatedDatabase(ctx context.Context, schema Schema, found storedSchema) (problems []string, err error) {
 	var shards uint64
 	if found.version == 0 {

@@ -17,10 +17,12 @@ import (
 
 // A recommendation is stored as one row with the encoded message (its record). Its limits and causes are also stored in side tables, and
 // usually these side rows are written first. A rescue, which is an urgent raise of memory such as after an OOM kill, should not wait for
-// them, and agents need only the record. So the side rows of a rescue are written after it has been published.
+// them, and agents, which apply recommendations, need only the record. So the side rows of a rescue are written after it has been
+// published.
 //
-// They must not get lost: without its stored cause, the raise would later look like a person's. So no history of the service is read until
-// the rows are stored, and a starting server adds the rows that the previous one did not write.
+// The side rows must not get lost. Without its stored cause, the raise would later look like a person's, which lifts the cap on further
+// raises. So the next evaluation of the service stores any missing rows before it reads the service's history, and a starting server adds
+// the rows that the previous one did not write.
 
 // deferredRows holds the rescues whose side rows are not stored yet, by service.
 type deferredRows struct {
@@ -30,7 +32,7 @@ type deferredRows struct {
 
 // deferral is the value of deferralKey in a context. deferSideRows records in it the services whose side rows RescuesFirst has to store.
 type deferral struct {
-	db       *DB
+	db       *DB // nil if nothing was deferred
 	services []string
 }
 
@@ -46,7 +48,8 @@ func RescuesFirst(ctx context.Context, saveAndPublish func(context.Context) erro
 	return pending.db.saveDeferredRows(ctx, pending.services)
 }
 
-// mayDefer reports whether the side rows of a recommendation may be stored after it.
+// mayDefer reports whether the side rows of a recommendation may be stored after it. It has to be a rescue without groups, which are
+// further replicas beside the service and have a side table of their own.
 func mayDefer(r *tidemarkv1.Recommendation) bool {
 	return model.Adjustment(r, size.Memory).GetUrgent() && len(r.GetGroups()) == 0
 }
@@ -69,7 +72,8 @@ func (db *DB) deferSideRows(ctx context.Context, changes []model.Change) bool {
 	return true
 }
 
-// saveDeferredRows stores the side rows that some services still lack. If two callers do that at once, their rows replace each other.
+// saveDeferredRows stores the side rows that some services still lack. Two callers may do that at once, because the tables keep only one of
+// several rows with the same key.
 func (db *DB) saveDeferredRows(ctx context.Context, services []string) error {
 	var changes []model.Change
 	db.deferred.mu.Lock()
@@ -88,6 +92,7 @@ func (db *DB) saveDeferredRows(ctx context.Context, services []string) error {
 	db.deferred.mu.Lock()
 	defer db.deferred.mu.Unlock()
 	for _, change := range changes {
+		// A newer rescue of the service may have been deferred during the insert. Keep that one.
 		if service := change.Recommendation.GetService(); db.deferred.rescues[service].Recommendation == change.Recommendation {
 			delete(db.deferred.rescues, service)
 		}
@@ -115,16 +120,17 @@ func (db *DB) CompleteRescues(ctx context.Context, loaded []*tidemarkv1.Recommen
 	for _, r := range rescues {
 		lacksLimits := r.GetTargetLimits() != nil && !limits[r.GetRevision()]
 		if lacksLimits || !causes[r.GetRevision()] {
-			// The record does not say for which resources it has ended an earlier target. So end the targets of all three: ending a target
-			// that was already over does no harm.
+			// A side row also records that an earlier target (a size that an agent was told to apply) no longer applies. The record does
+			// not say for which resources that was so. So end the targets of CPU, memory and replicas alike: ending a target that was
+			// already over does no harm.
 			db.deferred.rescues[r.GetService()] = model.Change{Recommendation: r, EndsTargets: [3]bool{true, true, true}}
 		}
 	}
 	return nil
 }
 
-// readSideRevisions returns the revisions that a side table has for the services of the recommendations. It reads from the oldest revision
-// among the recommendations on.
+// readSideRevisions returns the revisions that a side table has for the services of the recommendations. A revision identifies a
+// recommendation, and is its time in Unix microseconds. Revisions before the oldest of these recommendations are not read.
 func (db *DB) readSideRevisions(ctx context.Context, table string, recommendations []*tidemarkv1.Recommendation) (map[int64]bool, error) {
 	var services []string
 	oldest := recommendations[0].GetRevision()

@@ -23,7 +23,8 @@ func (db *DB) ResizedSince(ctx context.Context, since time.Time) (services []str
 	return services, err
 }
 
-// SizeHistories is like Histories, but reads only what shows who has made each change: the sizes, the past targets and the signals.
+// SizeHistories returns a partial history of each service, without its usage. It has only what shows who has made each change: the sizes,
+// the past targets (sizes that Tidemark told an agent to apply), and the signals, such as an OOM kill that explains a raise.
 func (db *DB) SizeHistories(ctx context.Context, services []string, now time.Time) (map[string]*model.History, error) {
 	return db.readInBatches(ctx, services, now, db.readSizesAndSignals)
 }
@@ -32,6 +33,7 @@ func (db *DB) readSizesAndSignals(ctx context.Context, h *histories, services []
 	if err := db.readSizes(ctx, h, services); err != nil {
 		return err
 	}
+	// Few services have signals, or periods whose signals a person has declared wrong (discards). Find out which do, and read only theirs.
 	present, err := db.readPresence(ctx, services, h.now)
 	if err != nil {
 		return err
@@ -42,16 +44,18 @@ func (db *DB) readSizesAndSignals(ctx context.Context, h *histories, services []
 	if err := db.readAllSignals(ctx, h, &present); err != nil {
 		return err
 	}
+	// A signal may name a memory limit that no stored size has. The limits of past targets show whether the service can have had it.
 	return db.readTargetLimits(ctx, h, h.selectServices(services, needsTargetLimits))
 }
 
 // RevisionID names one revision of a recommendation.
 type RevisionID struct {
 	Service string
-	Number  int64
+	Number  int64 // the time of the recommendation, in Unix microseconds
 }
 
-// RecordsOf returns some revisions without their labels, as far as their records are still kept.
+// RecordsOf returns the past recommendations with the given IDs, without their labels. Those whose stored message (record) has expired are
+// left out.
 func (db *DB) RecordsOf(ctx context.Context, ids []RevisionID) (map[RevisionID]*tidemarkv1.Recommendation, error) {
 	const idsPerQuery = 200
 	records := map[RevisionID]*tidemarkv1.Recommendation{}
@@ -61,6 +65,7 @@ func (db *DB) RecordsOf(ctx context.Context, ids []RevisionID) (map[RevisionID]*
 			pairs[i] = fmt.Sprintf("(%s, %d)", quoteText(id.Service), id.Number)
 		}
 		where := "(service, revision) IN (" + strings.Join(pairs, ", ") + ")"
+		// A revision has one record for each report of an agent about it, so the limit on rows allows for several.
 		err := db.readRecords(ctx, where, len(part)*maxRecordsPerRevision, func(r *tidemarkv1.Recommendation) {
 			records[RevisionID{r.GetService(), r.GetRevision()}] = r
 		})

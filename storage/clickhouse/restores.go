@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// Tables that are restored from a backup may lack the newest size of any service, so the server has to notice a restore. There are two
-// kinds:
+// Tables that are restored from a backup lack the resizes that were made after the backup. The stored size of any service may then be
+// wrong, so Tidemark's server has to notice a restore. There are two kinds:
 //
-//   - ClickHouse's own RESTORE gives each table a new UUID. The table "restores" lists the UUIDs that service_allocations has had.
-//   - `tidemark restore` unpacks the files of the embedded ClickHouse, which keeps their UUIDs. No engine runs on those files yet, so the
+//   - ClickHouse's own RESTORE gives each table a new UUID. The table "restores" lists the UUIDs that the table of sizes,
+//     service_allocations, has had.
+//   - `tidemark restore` unpacks the files of the embedded ClickHouse, which keeps their UUIDs. ClickHouse does not run on them yet, so the
 //     command cannot insert a row. It adds a file that defines RestoreFunction instead.
 //
 // A migration changes neither the UUID nor that function.
@@ -31,6 +32,7 @@ func DefineRestoreFunction(restored time.Time) string {
 // unknown, as while the table "restores" is missing or forbidden, it returns a time before all rows.
 func (db *DB) NoticeRestore(ctx context.Context) (time.Time, error) {
 	restored, err := db.noticeNewUUID(ctx)
+	// The table is optional, so tolerate drops the error if it is missing or forbidden.
 	if err := db.tolerate(restoresTable, err); err != nil {
 		return time.Time{}, err
 	}
@@ -53,7 +55,8 @@ func (db *DB) noticeNewUUID(ctx context.Context) (time.Time, error) {
 		defined, recorded time.Time
 		isRecorded        bool
 	)
-	database := Schema{Database: db.config.Database, Sharded: sharded}.localDatabase() // Each migration replaces the Distributed tables.
+	// With shards, look at the table with the rows. The Distributed table in front of it gets a new UUID with each migration.
+	database := Schema{Database: db.config.Database, Sharded: sharded}.localDatabase()
 	sql := "SELECT toString(uuid), metadata_modification_time FROM system.tables WHERE name = 'service_allocations' AND database = " + quoteText(database)
 	if err := db.scanOne(ctx, sql, &uuid, &defined); err != nil || uuid == "" {
 		return time.Time{}, err
@@ -70,7 +73,7 @@ func (db *DB) noticeNewUUID(ctx context.Context) (time.Time, error) {
 // unpackedAt returns when `tidemark restore` has unpacked the files of the embedded ClickHouse, or the zero time.
 func (db *DB) unpackedAt(ctx context.Context) (unpacked time.Time, err error) {
 	if r := db.replica.Load(); r == nil || r.name != embeddedName {
-		return time.Time{}, nil
+		return time.Time{}, nil // The connected server is not the embedded ClickHouse.
 	}
 	var micros int64
 	sql := "SELECT toInt64OrZero(extract(create_query, '[0-9]+')) FROM system.functions WHERE name = " + quoteText(RestoreFunction)

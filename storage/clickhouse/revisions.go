@@ -19,6 +19,8 @@ import (
 // This file reads past recommendations. Each has a revision, which is its time in Unix microseconds. Two tables keep them:
 // service_recommendation_history has the sizes and reason codes in columns, and service_recommendation_records has the start of the encoded
 // protobuf message (the record), which includes the texts of the reasons.
+//
+// An agent applies recommendations and reports the outcome. Each such report adds another record with the same revision.
 
 const (
 	// keptRecordBytes is how much of a record service_recommendation_records keeps.
@@ -26,6 +28,7 @@ const (
 	// maxClockSkew is how far the server's clock, which dates revisions, may differ from ClickHouse's.
 	maxClockSkew = 10 * time.Minute
 
+	// These limit how many rows one call reads.
 	maxRevisions          = 20_000
 	maxRecords            = 5000
 	maxRecordsPerRevision = 100 // an agent may report the same failure for days
@@ -34,10 +37,10 @@ const (
 // Revision is a row of service_recommendation_history.
 type Revision struct {
 	Service                      string
-	Number                       int64 // its time in microseconds
-	Deleted                      bool
-	Current, Recommended, Target size.Size
-	Codes                        string // of the reasons, separated by spaces
+	Number                       int64     // its time in microseconds
+	Deleted                      bool      // the service was deleted
+	Current, Recommended, Target size.Size // Target is what an agent was to apply
+	Codes                        string    // of the reasons, separated by spaces
 }
 
 // RevisionsAfter calls yield with the revisions of all services that follow the given one, oldest first.
@@ -63,12 +66,13 @@ func writtenSince(since time.Time) string {
 	return fmt.Sprintf("written_at >= toDateTime(%d)", max(0, since.Add(-maxClockSkew).Unix()))
 }
 
+// readRevisions calls yield with rows of service_recommendation_history. clauses is the SQL after WHERE.
 func (db *DB) readRevisions(ctx context.Context, clauses string, yield func(Revision)) error {
 	var (
 		service, codes chproto.ColStr
 		number         chproto.ColInt64
 		deleted        chproto.ColUInt8
-		cpu, replicas  [3]chproto.ColUInt32
+		cpu, replicas  [3]chproto.ColUInt32 // of the current, the recommended and the target size
 		memory         [3]chproto.ColUInt64
 	)
 	names := fmt.Sprintf("service, revision, CAST(state = '%s', 'UInt8'), arrayStringConcat(reasons, ' ')", stateDeleted)
@@ -87,7 +91,7 @@ func (db *DB) readRevisions(ctx context.Context, clauses string, yield func(Revi
 	}, columns...)
 }
 
-// ToAPI returns the recommendation, whose reasons have no messages.
+// ToAPI converts the row to a recommendation. Its reasons have only codes, because the row lacks their messages.
 func (r *Revision) ToAPI() *tidemarkv1.Recommendation {
 	converted := &tidemarkv1.Recommendation{
 		Service: r.Service, Revision: r.Number,
@@ -103,11 +107,13 @@ func (r *Revision) ToAPI() *tidemarkv1.Recommendation {
 // in force at start. A revision is repeated for each report of an agent about it. If there are too many, the oldest are left out, and cut
 // is true.
 //
-// It reads the recent records first, and older records and service_recommendation_history only if they are needed. Both are slower: each
-// day is a partition of its own, and the newest partition of that table has many parts.
+// It goes back in up to three steps, and stops when it has found the recommendation in force at start. First it reads the records from a
+// day before start on, then the newest record before those, and then service_recommendation_history. The later steps are slower: each day
+// is a partition of its own, and the newest partition of service_recommendation_history has many parts.
 func (db *DB) Revisions(ctx context.Context, service string, start, end time.Time) (found []*tidemarkv1.Recommendation, cut bool, err error) {
-	next := end.UnixMicro() // the newest revision that may be missing
-	complete, counts := false, map[int64]int{}
+	next := end.UnixMicro()   // the highest revision that the next step has to read
+	complete := false         // whether found reaches back to start
+	counts := map[int64]int{} // the number of records of each revision
 	add := func(r *tidemarkv1.Recommendation) {
 		found, next = append(found, r), r.GetRevision()-1
 		counts[r.GetRevision()]++
@@ -126,7 +132,7 @@ func (db *DB) Revisions(ctx context.Context, service string, start, end time.Tim
 	} else if err := db.readRecords(ctx, where("NOT "+recent), 1, add); err != nil || complete {
 		return found, cut, err
 	}
-	// Revisions from before migration 4 have no record.
+	// The table of records was added by migration 4, so earlier revisions are only in service_recommendation_history.
 	older := where(fmt.Sprintf("state != '%s' AND written_at <= toDateTime(%d)", stateDeleted, time.UnixMicro(next).Add(maxClockSkew).Unix()))
 	err = db.readRevisions(ctx, fmt.Sprint(older, " ORDER BY revision DESC LIMIT ", maxRevisions), func(r Revision) {
 		if !complete {

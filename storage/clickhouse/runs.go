@@ -12,9 +12,10 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file stores the runs of schedules, which start a job at fixed times. Here a slot is a time at which a schedule was due, and not ten
-// minutes of usage.
+// This file stores the runs of schedules, which work like a CronJob: at fixed times, a run evaluates a set of services. Here a slot is a
+// time at which a schedule was due. Several slots in a row that were skipped or missed are stored as one run, from slot to last_slot.
 
+// runStatePrefix begins the names of the states in the API. They are stored without it.
 const runStatePrefix = "RUN_STATE_"
 
 // Runs returns at most limit runs of the named schedules, or of all if none is named: first the running ones, then the newest. It leaves
@@ -29,6 +30,7 @@ func (db *DB) LatestRuns(ctx context.Context, schedules []string, limit int) ([]
 		db.table("service_runs"), dueRunsOf(schedules)), limit)
 }
 
+// dueRunsOf returns the SQL condition that a run belongs to one of the schedules, if any is named, and is not dated in the future.
 func dueRunsOf(schedules []string) string {
 	isDue := "slot <= " + timeSQL(time.Now().Add(model.MaxClockError))
 	if len(schedules) == 0 {
@@ -69,13 +71,14 @@ func (db *DB) Schedules(ctx context.Context) ([]string, error) {
 	return names, err
 }
 
-// SaveRuns stores runs. Of those with the same schedule and slot, the one with the highest revision counts.
+// SaveRuns stores runs. A run is stored again, with a higher revision, whenever it is reported. The table keeps the highest revision for
+// each schedule and slot.
 func (db *DB) SaveRuns(ctx context.Context, runs []*tidemarkv1.Run) error {
 	rows := make([][]any, len(runs))
 	for i, run := range runs {
 		rows[i] = []any{
 			run.GetSchedule(), strings.TrimPrefix(run.GetState().String(), runStatePrefix), run.GetMessage(), run.GetTiming(), run.GetSource(),
-			run.GetSlotTime().AsTime(), run.GetLastSlotTime().AsTime(), run.GetNextSlotTime().AsTime(), // one that is not set is 1970
+			run.GetSlotTime().AsTime(), run.GetLastSlotTime().AsTime(), run.GetNextSlotTime().AsTime(), // an unset time becomes Unix time 0
 			run.GetStartTime().AsTime(), run.GetDeadlineTime().AsTime(), run.GetReportTime().AsTime(),
 			uint32(run.GetSlots()), uint32(run.GetCompletions()), uint32(run.GetSucceeded()), uint32(run.GetFailed()), uint32(run.GetRevision()),
 		}

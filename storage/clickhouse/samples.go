@@ -15,12 +15,12 @@ import (
 // which materialized views compute usage and signals (events that cause an evaluation at once). This file stores samples, lists the new
 // signals, and checks that the views work. It also stores the advice of external recommenders.
 
-// SaveSamples stores measurements. An OOM kill is stored once, however often it is reported. When calls are frequent, those without a
-// possible signal wait up to three seconds to share an insert.
+// SaveSamples stores measurements. An OOM kill is stored once, however often it is reported. Samples that may be signals are inserted at
+// once. When calls are frequent, other samples wait up to three seconds to share an insert.
 func (db *DB) SaveSamples(ctx context.Context, samples []model.Sample) error {
 	maySignal := func(s model.Sample) bool {
 		metric, ok := model.FindMetric(s.Metric)
-		return metric.Signal || !ok
+		return metric.Signal || !ok // Users can configure metrics of their own as signals.
 	}
 	if !slices.ContainsFunc(samples, maySignal) {
 		return db.shareUsage(ctx, samples)
@@ -28,6 +28,7 @@ func (db *DB) SaveSamples(ctx context.Context, samples []model.Sample) error {
 	if !slices.ContainsFunc(samples, isKill) {
 		return db.insertSamples(ctx, samples)
 	}
+	// Hold the lock from looking up the stored kills until the insert. Otherwise two concurrent reports of one kill would both be stored.
 	if err := db.killLock.Acquire(ctx, 1); err != nil {
 		return db.explain(err)
 	}
@@ -46,6 +47,7 @@ func (db *DB) insertSamples(ctx context.Context, samples []model.Sample) error {
 		at              = new(proto.ColDateTime64).WithPrecision(proto.PrecisionMilli)
 		value           proto.ColFloat64
 	)
+	// Allocate each column once, at its final size.
 	nameBytes := 0
 	for i := range samples {
 		nameBytes += len(samples[i].Service)
@@ -70,7 +72,8 @@ func (db *DB) insertSamples(ctx context.Context, samples []model.Sample) error {
 	return db.insertThroughViews(ctx, func(ctx context.Context) error { return db.insert(ctx, "prometheus_metrics", rows) })
 }
 
-// Signals returns the services with signals that arrived within the lookback, shortages of CPU last.
+// Signals returns the services with signals that arrived within the lookback, each with the time of its newest signal. Shortages of CPU
+// (surges) are listed separately, and after the other signals.
 func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]model.Arrival, error) {
 	var (
 		arrivals []model.Arrival
@@ -78,7 +81,8 @@ func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]model.Arri
 		newest   int64
 		surge    bool
 	)
-	// A signal that arrived while ClickHouse's clock was ahead would hide all later ones of its service.
+	// Leave out arrival times in the future, from a time when ClickHouse's clock was ahead. As the maximum, such a time would hide all
+	// later signals of its service.
 	sql := fmt.Sprintf(`SELECT service, toUnixTimestamp64Milli(max(arrived_at)), CAST(%s, 'Bool') AS surge FROM %s
 		WHERE arrived_at BETWEEN now64(3) - INTERVAL %d MILLISECOND AND now64(3) + INTERVAL %d MILLISECOND GROUP BY service, surge ORDER BY surge`,
 		isSurgeSQL, db.table("recommendation_signals"), lookback.Milliseconds(), model.MaxClockError.Milliseconds())
@@ -90,7 +94,8 @@ func (db *DB) Signals(ctx context.Context, lookback time.Duration) ([]model.Arri
 	return arrivals, err
 }
 
-// SaveAdvice stores what an outside recommender said. Its time is that of its arrival.
+// SaveAdvice stores the sizes that an external recommender has advised. ClickHouse dates each row when it arrives. Advice with ForGroup is
+// about the number of further replicas beside the service, and has a table of its own.
 func (db *DB) SaveAdvice(ctx context.Context, advice []model.Advice) error {
 	var sizes, groups [][]any
 	for _, a := range advice {
@@ -115,12 +120,13 @@ func (db *DB) Health(ctx context.Context) (health model.Health, err error) {
 	if err != nil {
 		return health, err
 	}
-	table, views, failure := "system.view_refreshes", 0, ""
+	table, views, failure := "system.view_refreshes", 0, "" // views counts the rows, and failure is the error in the current row
 	if sharded {
-		table = db.table(refreshesTable)
+		table = db.table(refreshesTable) // the same system table, of all shards
 	}
 	sql := fmt.Sprintf("SELECT exception FROM %s WHERE database = %s AND view LIKE 'service_usage%%'",
 		table, quoteText(Schema{Database: db.config.Database, Sharded: sharded}.localDatabase()))
+	// max picks one of the errors, and prefers any error to the empty text of a view that works.
 	err = db.scan(ctx, sql, func() { views, health.ViewError = views+1, max(health.ViewError, cleanMessage(failure)) }, &failure)
 	if views < len(usageViews) {
 		health.ViewError = "a view is missing, or hidden from the user: see tidemark schema check"

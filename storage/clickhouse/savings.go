@@ -23,6 +23,7 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 		cpu     uint32
 		memory  uint64
 	)
+	// kept is the SQL condition that leaves out the slots whose usage a person has declared wrong.
 	err := db.readKeptSlots(services, since, func(kept, _ string) error {
 		sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s AND %s GROUP BY service",
 			db.table("service_usage"), since.Unix(), oneOf(services), kept)
@@ -34,12 +35,15 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 }
 
 // PastRecommendations returns the recommendations of each service since the given time and the last one before it, oldest first. Without
-// names, it returns all services. If a service has more memory than its policy's maximum and needs it, that memory counts as recommended.
+// names, it returns all services.
+//
+// The query corrects two amounts. If a service has more memory than its policy's maximum and needs it (reason.MemoryNeeded), its current
+// memory counts as recommended, because nothing can be saved there. A deleted service counts as recommended 0 replicas.
 func (db *DB) PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]model.Past, error) {
 	past := map[string][]model.Past{}
 	var (
 		service                                            string
-		revision                                           int64
+		revision                                           int64 // the time in Unix microseconds
 		cpu, replicas, recommendedCPU, recommendedReplicas uint32
 		memory, recommendedMemory                          uint64
 	)
@@ -61,8 +65,9 @@ func (db *DB) PastRecommendations(ctx context.Context, services []string, since 
 	return keepOnly(services, past), err
 }
 
-// dropTemporaryCPU removes from past recommendations the CPU that was added only for a surge of load, and leaves the lasting CPU. It reads
-// from 8 days before since on: the recommendation in force at since may be older than since, and CPU is temporary for 8 days at most.
+// dropTemporaryCPU removes from past recommendations the CPU that was added only for a surge of load, and leaves the rest, which is called
+// the lasting CPU. adjustmentsTable has those amounts. The query begins 8 days (recommender.Window) before since: the recommendation in
+// force at since may be older than since, and CPU is temporary for 8 days at most.
 func (db *DB) dropTemporaryCPU(ctx context.Context, services []string, since time.Time, past map[string][]model.Past) error {
 	var (
 		service                                string
@@ -70,10 +75,13 @@ func (db *DB) dropTemporaryCPU(ctx context.Context, services []string, since tim
 	)
 	sql := fmt.Sprintf(`SELECT service, revision, toInt64(current_request), toInt64(lasting_current_request), toInt64(lasting_recommended_request) FROM %s
 		WHERE resource = 'cpu' AND %s AND %s AND lasting_current_request > 0`, db.table(adjustmentsTable), oneOf(services), writtenSince(since.Add(-recommender.Window)))
+	// If the table is missing or forbidden, tolerateRead returns nil and the amounts stay as they are.
 	return db.tolerateRead(&histories{}, adjustmentsTable, db.queryReport(ctx, sql, func() {
 		all, at := past[service], time.UnixMicro(revision)
 		i, _ := slices.BinarySearchFunc(all, at, func(p model.Past, at time.Time) int { return p.Time.Compare(at) })
-		for ; i < len(all) && all[i].Time.Equal(at); i++ { // Each report of an agent repeats the revision.
+		for ; i < len(all) && all[i].Time.Equal(at); i++ { // A recommendation is stored again with each report on its progress.
+			// actual includes the temporary CPU. Keeping a part of that for good is neither a saving nor a cost, which SavingsCPU allows
+			// for.
 			all[i].Current.CPUMillis, all[i].Recommended.CPUMillis = current, model.SavingsCPU(actual, current, recommended)
 		}
 	}, &service, &revision, &actual, &current, &recommended))

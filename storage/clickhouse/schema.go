@@ -16,6 +16,8 @@ import (
 
 // This file turns the templates in the folder migrations into SQL statements for a given database, cluster and retention. It also quotes
 // names and strings for SQL.
+//
+// A signal is a sample that causes an evaluation at once, such as an OOM kill. Users can name further metrics as signals.
 
 // Schema says which tables to make. Where a field is 0 or empty, existing tables keep what they have and new ones get the default.
 type Schema struct {
@@ -26,7 +28,7 @@ type Schema struct {
 	SampleDays  int      `placeholder:"3" help:"Days to keep samples. Without it, existing tables keep their setting."`
 	HistoryDays int      `placeholder:"90" help:"Days to keep usage, signals, old recommendations and advice. Without it, existing tables keep their setting."`
 
-	storedSignals      string // the list in the existing view, which a migration keeps
+	storedSignals      string // the signal metrics of the existing tables as a list in SQL, which a migration keeps
 	replicatedDatabase bool   // the database runs each statement on all its replicas, and refuses ON CLUSTER
 }
 
@@ -41,14 +43,14 @@ func (s Schema) Validate() error {
 	return nil
 }
 
-// A migration only adds to the tables, may run any number of times, and ends by recording its version. It is never edited after a
-// release. Statements are separated by a semicolon and an empty line.
+// migrationFiles holds the migrations. A migration only adds to the tables, may run any number of times, and ends by recording its version.
+// It is never edited after a release. Statements are separated by a semicolon and an empty line.
 //
 //go:embed migrations/*.sql
 var migrationFiles embed.FS
 
-// Snapshot is what all migrations lead to on one server, as a script. Tests create their tables from it, which takes a third of the
-// statements. Servers always run the migrations.
+// Snapshot is what all migrations lead to on one server, as a script. Tests create their tables from it, which takes a third as many
+// statements as the migrations. Servers always run the migrations.
 //
 //go:embed schema.sql
 var Snapshot string
@@ -82,10 +84,11 @@ func (s Schema) render(name string) string {
 		"Database": quoteName(s.localDatabase()), "DatabaseText": quoteText(s.localDatabase()), "OnCluster": s.onCluster(), "Replicated": "",
 		"SampleDays": cmp.Or(s.SampleDays, 3), "HistoryDays": cmp.Or(s.HistoryDays, 90),
 		"SignalKinds": cmp.Or(s.storedSignals, s.signalKinds()), "UsageViews": usageViews,
+		// The metrics of incidents, such as crashes, which go to the table service_trouble, and those of them that are also signals.
 		"TroubleKinds":   metricList(func(m model.Metric) bool { return m.Incident != nil }),
 		"TroubleSignals": metricList(func(m model.Metric) bool { return m.Incident != nil && m.Signal }),
 		"SizeTables":     []string{"service_allocations", "service_allocation_details"},
-		// These two lists are a part of migration 7, so later tables and views do not join them.
+		// These two lists are a part of migration 7, so tables and views of later migrations must not be added to them.
 		"RepeatedTables": []string{"service_allocations", "service_allocation_details", "service_usage", "service_advice", "service_group_advice"},
 		"InsertViews": []string{
 			"recommendation_signals_view", "service_throttling_known_view", "service_cpu_peaks_view",
@@ -93,7 +96,7 @@ func (s Schema) render(name string) string {
 		},
 	}
 	if s.Cluster != "" || s.replicatedDatabase {
-		values["Replicated"] = "Replicated"
+		values["Replicated"] = "Replicated" // The templates put it before each table engine, as in ReplicatedMergeTree.
 	}
 	var text strings.Builder
 	if err := templates.ExecuteTemplate(&text, name, values); err != nil {
@@ -109,11 +112,14 @@ func (s Schema) onCluster() string {
 	return " ON CLUSTER " + quoteName(s.Cluster)
 }
 
+// signalKinds returns the signal metrics as a list in SQL. OOM kills and requests that were refused for lack of memory are always in it.
+// The value "none" lets --signal ask for no further metrics.
 func (s Schema) signalKinds() string {
 	kinds := append([]string{model.MetricMemoryKill, model.MetricMemoryRefusal}, s.SignalKinds...)
 	return quoteTexts(slices.DeleteFunc(kinds, func(kind string) bool { return kind == "none" }))
 }
 
+// createStatement captures the name of the table or view after its database. \x60 is a backtick.
 var createStatement = regexp.MustCompile(`(?m)^CREATE (?:TABLE|MATERIALIZED VIEW) IF NOT EXISTS (?:\w+|\x60.+?\x60)\.(\w+)`)
 
 // createdTable returns the table or view that a statement of a migration creates, if any.
@@ -130,7 +136,7 @@ var (
 	escaper   = strings.NewReplacer(`\`, `\\`, "'", `\'`, "`", "\\`", "\x00", `\0`)
 )
 
-// quoteName writes the name of a database, a cluster or a user as SQL has it.
+// quoteName returns the name of a database, a cluster or a user as an SQL identifier, in backticks if necessary.
 func quoteName(name string) string {
 	if plainName.MatchString(name) {
 		return name
@@ -138,7 +144,7 @@ func quoteName(name string) string {
 	return "`" + escaper.Replace(name) + "`"
 }
 
-// quoteText writes a string as SQL has it.
+// quoteText returns a string as an SQL literal.
 func quoteText(text string) string {
 	return "'" + escaper.Replace(text) + "'"
 }

@@ -10,10 +10,13 @@ import (
 // semicolons that are outside of strings and comments.
 
 var (
-	// sqlToken matches a quoted string or name, a word, or any other character. An unclosed quote or comment runs to the end.
+	// sqlToken matches the first token of a text. In order, the alternatives are: a text in single quotes, double quotes or backticks
+	// (\x60), an unclosed comment, the tag of a heredoc such as $tag$, a word, and any other character. An unclosed quote or comment runs
+	// to the end.
 	sqlToken    = regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.)*'?|"(?:[^"\\]|\\.)*"?|\x60(?:[^\x60\\]|\\.)*\x60?|/\*.*|\$\w*\$|\w[\w$]*|.)`)
 	lineComment = regexp.MustCompile(`^(?:--|//|#[ !])[^\n]*`)
-	// formatName tells the clause FORMAT from a column of that name.
+	// formatName matches the beginning of the name of a data format. The word FORMAT begins a clause only if such a name follows, because
+	// it can also be the name of a column.
 	formatName = regexp.MustCompile(`^(?:JSON|CSV|TSV|TSKV|TABSEPARATED|VALUES|PRETTY|VERTICAL|MARKDOWN|NATIVE|PARQUET|ROWBINARY|LINEASSTRING|NULL$)`)
 )
 
@@ -25,13 +28,15 @@ type Statement struct {
 	Line int // where it begins, from 1
 
 	keyword    string // its first token, in upper case
-	unbalanced bool   // it closes a parenthesis that it has not opened
+	unbalanced bool   // it closes a parenthesis that it has not opened, so it cannot be wrapped in a subquery
 }
 
-// SplitScript splits SQL at its semicolons, as a server takes one statement at a time. Everything after INSERT ... FORMAT NAME is data.
+// SplitScript splits SQL at its semicolons, because ClickHouse takes one statement at a time. Everything after INSERT ... FORMAT NAME is
+// data.
 func SplitScript(script string) ([]Statement, error) {
 	var statements []Statement
 	for line := 1; script != ""; {
+		// Each round consumes length bytes: white space, a comment, a semicolon, or else a whole statement.
 		length := spaceLength(script)
 		if script[0] == ';' {
 			length = 1
@@ -56,8 +61,8 @@ func SplitScript(script string) ([]Statement, error) {
 // firstStatement returns the first statement of a script. The script must not begin with white space or a comment.
 func firstStatement(script string) (Statement, error) {
 	var statement Statement
-	var previous string
-	depth := 0
+	var previous string // the token before the current one
+	depth := 0          // of parentheses
 	for at := 0; at < len(script) && script[at] != ';'; {
 		if length := spaceLength(script[at:]); length > 0 {
 			at += length
@@ -77,7 +82,7 @@ func firstStatement(script string) (Statement, error) {
 			if strings.Trim(script[at:], "; \t\r\n") == "" {
 				return statement, errNoRows
 			}
-			statement.Text = script
+			statement.Text = script // The rest of the script is the rows, which may contain semicolons.
 			return statement, nil
 		}
 		switch token {
@@ -95,6 +100,7 @@ func firstStatement(script string) (Statement, error) {
 	return statement, nil
 }
 
+// tokenLength returns the length of the first token. A heredoc, which is a string written as $tag$text$tag$, counts as one token.
 func tokenLength(sql string) int {
 	token := sqlToken.FindString(sql)
 	if len(token) > 1 && token[0] == '$' { // a heredoc
@@ -110,6 +116,7 @@ func spaceLength(sql string) int {
 	if !strings.HasPrefix(sql, "/*") {
 		return max(len(sql)-len(strings.TrimLeft(sql, " \t\r\n\ufeff")), len(lineComment.FindString(sql)))
 	}
+	// In ClickHouse, block comments can be nested.
 	for at, depth := 0, 0; at+1 < len(sql); at++ {
 		switch sql[at : at+2] {
 		case "/*":
@@ -121,5 +128,5 @@ func spaceLength(sql string) int {
 			return at + 1
 		}
 	}
-	return 0 // the server reports a comment that is not closed
+	return 0 // An unclosed comment becomes a part of the statement, so that ClickHouse reports it.
 }

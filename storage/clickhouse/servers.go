@@ -21,11 +21,13 @@ const (
 	maxServers = 1000
 )
 
-// Server is a row of the table servers, whose migration describes the columns.
+// Server is a row of the table "servers". A server writes a new row to change its claim.
 type Server struct {
+	// ID is random, and new at each start. Name is the host and the address. Lease names the Kubernetes Lease of the leader election, and
+	// is empty without --leader-elect.
 	ID, Name, Lease string
-	Active          bool
-	Revision        uint64
+	Active          bool   // the server claims to be the one that scales down
+	Revision        uint64 // one more than the highest revision that the server has seen
 }
 
 // SaveServers stores rows with one insert.
@@ -53,8 +55,8 @@ func (db *DB) onFirstReplica(ctx context.Context) (context.Context, error) {
 // Servers returns the newest row of each server, those with the highest revision first. On replicated tables it waits for the rows
 // that were written to other replicas, and fails with ErrUnavailable if they do not come.
 //
-// The embedded ClickHouse usually runs in the process of its server, and ends with it. There, Servers leaves out the rows from before
-// ClickHouse's start, which are left over from a crash or come from a backup.
+// The embedded ClickHouse of `tidemark up` usually runs in the same process as the Tidemark server, and ends with it. Rows from before its
+// start are therefore left over from a crash or come from a backup, and Servers leaves them out.
 func (db *DB) Servers(ctx context.Context) ([]Server, error) {
 	ctx, err := db.onFirstReplica(ctx)
 	if err != nil {

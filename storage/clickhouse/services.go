@@ -10,11 +10,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// This file stores the sizes of services and reads the current ones. Each size is a row of service_allocations, with optional details in a
-// second table (details.go). A row has three times: updated_at is what the writer has said, since is the same unless that is implausible,
-// and arrived_at is when ClickHouse has stored the row. The row with the latest since is the current size.
+// This file stores the sizes of services and reads the current ones. Each size is a row of service_allocations, which has the requests and
+// replicas. Optional details, such as the limits and the workload, are in service_allocation_details. A row has three times: arrived_at is
+// when ClickHouse has stored the row. updated_at is when the size took effect, according to the writer. since equals updated_at, unless
+// that is before 2000 or in the future, in which case it is the time of arrival. The row with the latest since is the current size.
+//
+// If ClickHouse's clock was ahead for a while, the rows from then are dated in the future and would hide every later size. supersedeFuture
+// repairs that: it inserts a copy of the later size that is dated after them.
 
-// maxMessageBytes is the longest message of an outside recommender that is read.
+// maxMessageBytes limits free texts that are read from the tables, such as the message of an external recommender.
 const maxMessageBytes = 300
 
 // Services returns the newest size of each service whose newest size was stored after since, or of all services if since is zero. To follow
@@ -24,7 +28,7 @@ func (db *DB) Services(ctx context.Context, since time.Time) ([]model.Service, e
 		return db.allNewestSizes(ctx)
 	}
 	services, hasFuture, err := db.newestSizes(ctx, "true", since, 0)
-	var failure error // It is reported by Skipped and not returned, because the other services must still be followed.
+	var failure error // A failed repair is only stored, for DB.Skipped to report, because the other services must still be followed.
 	if hasFuture {
 		failure = db.supersedeFuture(ctx) // Another program may have written a size that such a row hides.
 	}
@@ -64,8 +68,8 @@ func (db *DB) SizesSince(ctx context.Context, names []string, begin time.Time) (
 	return changes, nil
 }
 
-// Backdated returns the services for which a size with a time in the past has been stored after since, as by an import. It also returns the
-// value of since for the next call. A service may then be returned twice.
+// Backdated returns the services for which a size has been stored after since that is dated more than 20 minutes before its arrival, as by
+// an import. It also returns the value of since for the next call. A service may then be returned twice.
 func (db *DB) Backdated(ctx context.Context, since time.Time) (services []string, next time.Time, err error) {
 	const insertTime = 10 * time.Second // A row becomes visible a little after the time in its arrived_at.
 	sql := fmt.Sprintf("SELECT groupUniqArray(service), now64(3) FROM %s WHERE arrived_at > %s AND since < arrived_at - INTERVAL 20 MINUTE",
@@ -76,14 +80,15 @@ func (db *DB) Backdated(ctx context.Context, since time.Time) (services []string
 	return services, next.Add(-insertTime), nil
 }
 
-// ListSizes returns a page of Services, ordered by name and starting after the given one. Only the last page is short.
+// ListSizes returns one page of what Services returns, ordered by name and starting after the given name. Only the last page has fewer than
+// limit entries.
 func (db *DB) ListSizes(ctx context.Context, after string, since time.Time, limit int) ([]model.Service, error) {
 	services, _, err := db.newestSizes(ctx, "service > "+quoteText(after), since, limit)
 	return services, err
 }
 
 // newestRows returns a query for some columns of each service's newest row. where and having select the services, in a subquery that
-// ClickHouse answers from a projection of the table.
+// ClickHouse answers from a projection (aggregates that it keeps with the table).
 func (db *DB) newestRows(columns, where, having string) string {
 	return fmt.Sprintf(`SELECT %[2]s FROM %[1]s WHERE (service, since) IN (SELECT service, max(since) FROM %[1]s WHERE %[3]s GROUP BY service HAVING %[4]s)
 		ORDER BY service, arrived_at DESC, updated_at DESC LIMIT 1 BY service`, db.table("service_allocations"), columns, where, having)
@@ -92,6 +97,7 @@ func (db *DB) newestRows(columns, where, having string) string {
 // allNewestRows returns a query for the newest row of every service, written so that ClickHouse answers it from the table's projection
 // "newest". It is slower than newestRows for a few services, but it does not read a thousand rows for each service.
 func (db *DB) allNewestRows(table, columns string) string {
+	// The maximum of a tuple is the tuple of the newest row, provided that columns begins with the times. Unpack it into columns again.
 	fields := strings.Split(columns, ", ")
 	for i, name := range fields {
 		fields[i] = fmt.Sprintf("row.%d AS %s", i+1, name)
@@ -100,7 +106,8 @@ func (db *DB) allNewestRows(table, columns string) string {
 }
 
 // allNewestSizes is newestSizes for all services. It tries allNewestRows first. While ClickHouse is still building the projection, as after
-// an upgrade, that query takes ten times as long as the one of newestSizes, so it falls back to that if the first is too slow or too large.
+// an upgrade, that query takes ten times as long as the one of newestSizes. So it gets only half of the usual time, and newestSizes is the
+// fallback if it takes too much time or memory.
 func (db *DB) allNewestSizes(ctx context.Context) ([]model.Service, error) {
 	brief, cancel := context.WithTimeout(ctx, queryTimeout/2)
 	defer cancel()
@@ -115,6 +122,8 @@ func (db *DB) allNewestSizes(ctx context.Context) ([]model.Service, error) {
 // newestSizes returns the newest size of each service that matches an SQL condition, if that size was stored after since. hasFuture says
 // whether any of them is dated in the future. A limit of 0 means no limit.
 func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, limit int) (services []model.Service, hasFuture bool, err error) {
+	// These are pieces of SQL. page ends the outer query. Without since, every selected service is returned, so the subquery can stop at
+	// the limit too.
 	having, isNew, page := hasValidName, "true", ""
 	if limit > 0 {
 		page = fmt.Sprint(" ORDER BY service LIMIT ", limit)
@@ -128,6 +137,7 @@ func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, li
 	return db.readNewest(ctx, fmt.Sprintf("(%s) WHERE %s%s", db.newestRows("*, since, arrived_at", where, having), isNew, page), db.readDetailsOf)
 }
 
+// readDetailsFunc reads the details that belong to the given row of each service.
 type readDetailsFunc func(ctx context.Context, newest map[string]allocation) (map[string]details, error)
 
 // readNewest reads services with their details. rows is the SQL after FROM, and has to select the newest row of each service.
@@ -154,14 +164,15 @@ func (db *DB) readNewest(ctx context.Context, rows string, readDetails readDetai
 		a := newest[name]
 		services = append(services, a.toService(name, found[name], now))
 	}
+	// If several workloads map to one service (a conflict), add which component has found that.
 	if err := db.readReporters(ctx, services); err != nil {
 		return nil, false, err
 	}
 	return services, hasFuture, nil
 }
 
-// SaveSizes stores sizes that services got. A Time that is zero or in the future means now, by ClickHouse's clock. Of several sizes
-// of a service with the same time, the last one counts.
+// SaveSizes stores new sizes of services. A Time that is zero or in the future means now, by ClickHouse's clock. Of several sizes of a
+// service with the same time, the last one counts.
 //
 // If a Service sets none of Limits, Workload, Origin, Source, Conflict and Asleep, no details are stored. It then inherits the earlier
 // details, like a row from a plain INSERT. Otherwise all six are stored as they are.
@@ -181,6 +192,7 @@ func (db *DB) SaveSizes(ctx context.Context, services []model.Service) error {
 			detailRows = append(detailRows, detailRow(s, updated))
 		}
 	}
+	// The sizes are inserted last, so that a reader who sees a size also sees its details, and who has reported its conflict.
 	if err := db.saveReporters(ctx, services, now); err != nil {
 		return err
 	}
@@ -205,7 +217,7 @@ func updateTimes(services []model.Service, now time.Time) []time.Time {
 	times := make([]time.Time, len(services))
 	for i, service := range services {
 		row := key{service.Name, service.Time.UnixMilli()}
-		if service.Time.UTC().Year() < 2000 || service.Time.After(now) { // as the column since does
+		if service.Time.UTC().Year() < 2000 || service.Time.After(now) { // the same rule as for the column since
 			row.millis = now.UnixMilli()
 		}
 		for taken[row] {

@@ -21,10 +21,10 @@ type Session struct {
 	db   *DB
 	conn driver.Conn // a pool of one
 
-	setup []string // the SET and USE statements so far
+	setup []string // the SET and USE statements so far, to repeat on a new connection
 }
 
-// Encoding is how values are written. Its value is the function of ClickHouse that does it.
+// Encoding is how the values of a result are formatted. Its value is the name of the ClickHouse function that formats them.
 type Encoding string
 
 // The encodings. Neither guarantees valid UTF-8.
@@ -58,9 +58,12 @@ func (db *DB) NewSession() (*Session, error) {
 func (s *Session) Close() error { return s.conn.Close() }
 
 // Run runs a statement and streams its result.
+//
+// The driver cannot decode every type of ClickHouse. So a SELECT is wrapped in an outer query that makes ClickHouse convert each value to a
+// string. That hides the real types, so DESCRIBE asks for them first. Other statements run unchanged, and their values are formatted here.
 func (s *Session) Run(ctx context.Context, statement Statement, encoding Encoding, out ResultWriter) error {
-	if slices.Contains([]string{"SELECT", "WITH", "FROM", "("}, statement.keyword) && !statement.unbalanced {
-		// The server encodes the values, as it knows all types and the driver does not.
+	isSelect := slices.Contains([]string{"SELECT", "WITH", "FROM", "("}, statement.keyword)
+	if isSelect && !statement.unbalanced { // A stray ")" would close the parenthesis that is put around the statement.
 		var columns []Column
 		err := s.query(ctx, "DESCRIBE TABLE ("+statement.Text+")", func(rows driver.Rows) error {
 			return readRows(rows, AsText, func(values []*string) error {
@@ -76,7 +79,7 @@ func (s *Session) Run(ctx context.Context, statement Statement, encoding Encodin
 				if err := out.Begin(columns); err != nil {
 					return err
 				}
-				return readRows(rows, AsText, out.Row)
+				return readRows(rows, AsText, out.Row) // The values are already encoded, so pass them on unchanged.
 			})
 		}
 		if IsOutage(err) {
@@ -142,7 +145,7 @@ func (s *Session) query(ctx context.Context, sql string, read func(driver.Rows) 
 // restore repeats the earlier SET and USE statements if the driver has dropped the connection. The driver does that after an error, and
 // after a statement without a result.
 func (s *Session) restore(ctx context.Context) error {
-	if s.conn.Stats().Idle > 0 {
+	if s.conn.Stats().Idle > 0 { // The connection is still in the pool.
 		return nil
 	}
 	for _, sql := range s.setup {
@@ -153,7 +156,8 @@ func (s *Session) restore(ctx context.Context) error {
 	return nil
 }
 
-// explain is like DB.explain without the remedies, which assume that the statement is Tidemark's own.
+// explain makes an error readable. DB.explain adds remedies, such as a command to run, which assume that the statement is Tidemark's own.
+// So its text is used only for a failed login and for an unavailable server.
 func (s *Session) explain(err error) error {
 	explained := s.db.explain(err)
 	if errors.As(err, new(loginError)) {
@@ -181,7 +185,7 @@ func readRows(rows driver.Rows, encoding Encoding, yield func([]*string) error) 
 		for i, destination := range destinations {
 			scanned := reflect.ValueOf(destination).Elem()
 			values[i] = encode(reflect.Indirect(scanned), encoding)
-			scanned.SetZero() // not every column overwrites it with NULL
+			scanned.SetZero() // For some types, scanning a NULL would leave the previous row's value.
 		}
 		if err := yield(values); err != nil {
 			return err

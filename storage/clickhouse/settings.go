@@ -11,19 +11,21 @@ import (
 )
 
 // A setting says how much memory the program in a container (its engine) is configured to use, such as a JVM's heap or PostgreSQL's shared
-// buffers. A source learns it from the running engine or from the pod's spec, and reports it repeatedly. A row has two times: since is when
-// the setting took effect, and reported_at is when it was last reported.
+// buffers. A source, which is a program that sends measurements to Tidemark, learns it from the running engine (from_engine) or from the
+// pod's spec, and reports it repeatedly. A row has two times: since is when the setting took effect, and reported_at is when it was last
+// reported.
 
 // maxSettings is how many of a service's newest settings are read. It applies separately to those from the engine and from the spec.
 const maxSettings = 100
 
-// SaveSettings stores how much memory the engines of services are configured to use. A repeat with the same Time renews a row.
+// SaveSettings stores how much memory the engines of services are configured to use. The key of a row is the service, from_engine and
+// since, so reporting a setting again with the same Time only renews its reported_at.
 func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error {
 	var rows [][]any
 	now := time.Now()
 	future, err := db.readFutureSettings(ctx, settings, now)
 	if err != nil {
-		_ = db.tolerate("service_settings", err)
+		_ = db.tolerate("service_settings", err) // If the table is missing or forbidden, this holds back scale-downs of memory.
 		return err
 	}
 	for _, s := range settings {
@@ -41,7 +43,10 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 		// a row with the same key and a later reported_at.
 		for i := range future[s.Service] {
 			row := &future[s.Service][i]
+			// row.present is the since of the newest setting that is not in the future. s is in force if it is of the same kind as the row,
+			// has begun, and is not older than that.
 			isInForce := row.fromEngine == s.FromEngine && !s.Time.After(now) && s.Time.UnixMilli() >= row.present.UnixMilli()
+			// The row hides s if it begins in the future, or if it has the key of s and only its reported_at is in the future.
 			if isInForce && (row.since.After(now) || row.since.UnixMilli() == s.Time.UnixMilli()) {
 				row.present, row.reported = s.Time, slices.MaxFunc([]time.Time{now, row.reported.Add(time.Millisecond)}, time.Time.Compare)
 				add(row.since, row.reported)
@@ -55,19 +60,23 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 	return err
 }
 
-// readSettings reads the newest report of each setting that is not discarded. names is a result of nameList.
+// readSettings reads the newest report of each setting that is not discarded. names is the list of services in SQL.
 //
-// A discard covers the reports that were made in its period, whatever their since is. It also covers the reports whose since is in the
-// period, but only those made before the discard. A correct setting keeps its since for as long as it is in force, so it counts again when
-// a source repeats it.
+// With a discard, a person declares the input of a period wrong. A discard covers the reports that were made in its period, whatever their
+// since is. It also covers the reports whose since is in the period, but only those made before the discard. A correct setting keeps its
+// since for as long as it is in force, so it counts again when a source repeats it.
 func (db *DB) readSettings(ctx context.Context, h *histories, names string) error {
+	// discarded is that rule in SQL, where d.3 is the time at which the discard was made. AllButUsage selects the discards that cover
+	// settings.
 	discarded := h.discards.condition(AllButUsage, inPeriod("reported_at")+" OR "+inPeriod("since")+" AND toUnixTimestamp64Milli(reported_at) <= d.3")
 	where := fmt.Sprintf("WHERE service IN (%s) AND NOT %s", names, discarded)
-	// A discarded report may have replaced a good one in service_settings. service_setting_reports still has the good one.
+	// A discarded report may have replaced a good one in service_settings. service_setting_reports keeps every report, so it still has the
+	// good one. Read both tables if any discard applies.
 	if discarded != noneDiscarded {
 		err := db.readSettingsFrom(ctx, h, fmt.Sprintf(
 			"(SELECT * FROM (SELECT * FROM %s UNION ALL SELECT * FROM %s) %s ORDER BY reported_at DESC LIMIT 1 BY service, from_engine, since)",
 			db.table("service_settings"), db.table("service_setting_reports"), where))
+		// If a table is missing or forbidden, tolerateRead notes that and returns nil. Then go on, and read service_settings alone.
 		if err == nil || db.tolerateRead(h, "service_setting_reports", err) != nil {
 			return err
 		}
@@ -75,6 +84,8 @@ func (db *DB) readSettings(ctx context.Context, h *histories, names string) erro
 	return db.tolerateRead(h, "service_settings", db.readSettingsFrom(ctx, h, db.table("service_settings")+" FINAL "+where))
 }
 
+// readSettingsFrom adds the newest settings of each service to its history, oldest first. rows is the SQL after FROM. Other programs can
+// write to the table, so times in the future, texts, amounts and unknown modes are cleaned.
 func (db *DB) readSettingsFrom(ctx context.Context, h *histories, rows string) error {
 	sql := fmt.Sprintf(`SELECT * FROM (
 			SELECT service, from_engine, since, reported_at, engine_name, setting_name, bytes, floor_bytes, limit_bytes, mode, read_at_start,

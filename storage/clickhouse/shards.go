@@ -11,8 +11,10 @@ import (
 // This file supports a ClickHouse cluster with several shards. Each shard keeps all tables and views in a database with the suffix _shard.
 // The database that Tidemark and other writers use has only Distributed tables of the same names, which forward to the shards. So
 // ClickHouse does the routing, and the queries are the same as without shards.
+//
+// Schema is what the user asks for, and storedSchema is what exists.
 
-// refreshesTable shows system.view_refreshes of all shards.
+// refreshesTable is a Distributed table over system.view_refreshes of all shards. It shows whether the views that compute usage work.
 const refreshesTable = "view_refreshes"
 
 // localDatabase returns the database that has the rows and the views.
@@ -29,13 +31,14 @@ func (s Schema) distributedTables() []string {
 	if !s.Sharded {
 		return nil
 	}
-	front, local := quoteName(s.Database), quoteName(s.localDatabase())
+	front, local := quoteName(s.Database), quoteName(s.localDatabase()) // front gets the Distributed tables
 	statements := []string{
 		"CREATE DATABASE IF NOT EXISTS " + front + s.onCluster(),
 		fmt.Sprintf("CREATE OR REPLACE TABLE %s.%s%s (database String, view String, exception String)\nENGINE = Distributed(%s, system, view_refreshes)",
 			front, refreshesTable, s.onCluster(), quoteText(s.Cluster)),
 	}
 	for _, table := range Tables {
+		// The sharding key keeps all rows of a service on one shard. A constant key keeps a whole table on the first shard.
 		key := "CRC32(service)"
 		if table.is(firstShard) {
 			key = "0"
@@ -50,7 +53,7 @@ func (s Schema) distributedTables() []string {
 func (db *DB) fitSchema(schema Schema, found storedSchema) Schema {
 	schema.Database, schema.Sharded, schema.replicatedDatabase = db.config.Database, schema.Sharded || found.sharded, found.replicatedDatabase
 	if schema.replicatedDatabase {
-		schema.Cluster = ""
+		schema.Cluster = "" // A database with the engine Replicated forwards statements by itself, and refuses ON CLUSTER.
 	}
 	return schema
 }
@@ -66,6 +69,7 @@ func (db *DB) checkCluster(ctx context.Context, schema Schema, found storedSchem
 	if schema.Cluster == "" {
 		return schema, nil, nil
 	}
+	// duplicating counts the shards with several replicas but without internal_replication, which would store each row more than once.
 	var shards, duplicating uint64
 	sql := `SELECT count(), countIf(replicas > 1 AND NOT internal) FROM (
 		SELECT count() AS replicas, min(internal_replication) AS internal FROM system.clusters WHERE cluster = ` + quoteText(schema.Cluster) + " GROUP BY shard_num)"
@@ -90,7 +94,8 @@ func (db *DB) checkCluster(ctx context.Context, schema Schema, found storedSchem
 	return schema, append(problems, readOnly...), err
 }
 
-// unreplicated returns one of Tidemark's tables that only this server has, or "".
+// unreplicated returns the name of one of Tidemark's tables whose rows are not replicated, or "". The engines that begin with "Shared" are
+// those of ClickHouse Cloud, which are replicated too.
 func (s storedSchema) unreplicated() string {
 	for _, table := range Tables {
 		_, engine, _ := strings.Cut(s.definitions[table.Name], " ENGINE = ")
@@ -101,11 +106,12 @@ func (s storedSchema) unreplicated() string {
 	return ""
 }
 
-// readOnlyTables returns a sentence if the server cannot write to its replicas. It returns none if the user may not ask.
+// readOnlyTables returns a sentence if replicated tables are read-only on the connected server, as when it has lost its connection to
+// ClickHouse Keeper. It returns none if the user may not read system.replicas.
 func (db *DB) readOnlyTables(ctx context.Context, schema Schema) ([]string, error) {
 	var tables []string
 	err := db.scanOne(ctx, "SELECT groupArray(table) FROM system.replicas WHERE is_readonly AND database = "+quoteText(schema.localDatabase()), &tables)
-	if errors.Is(err, ErrSetup) || err == nil && len(tables) == 0 {
+	if errors.Is(err, ErrSetup) || (err == nil && len(tables) == 0) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err

@@ -13,9 +13,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// This file reads the signals of services into their histories: OOM kills, requests that a program has refused for lack of memory
-// (refusals), and memory usage near the limit. Each names the memory limit at which it happened. A service can have hundreds of thousands
-// in 90 days, so they are thinned out while they are read, and the old ones are cached (see condensed.go).
+// This file reads the signals of services into their histories, from which recommendations are computed. Signals are OOM kills, requests
+// that a program has refused for lack of memory (refusals), and memory usage near the limit. Each names the memory limit at which it
+// happened. A service can have hundreds of thousands in the 90 days that are read (signalWindow), so they are thinned out while they are
+// read, and those older than about nine days are cached in a condensed form, which keeps only the ones that still affect a decision.
+//
+// Incidents, such as crashes, are in another table but are cached together with the signals. The table of signals also has rows for a
+// shortage of CPU, which is called a surge. A discard is a period whose signals a person has declared wrong.
 
 // maxLimitsPerBucket is how many different memory limits a signalBucket keeps. The highest are kept.
 const maxLimitsPerBucket = 8
@@ -23,8 +27,8 @@ const maxLimitsPerBucket = 8
 // signalsPerRead is about how many old rows one query reads.
 const signalsPerRead = 160_000
 
-// signalsCutoff returns the midnight before which signals and incidents are old enough to be cached. Unlike sizesCutoff, it is the same for
-// all services, because few of them have many signals.
+// signalsCutoff returns the midnight before which signals and incidents are old enough to be cached. It moves once a day, which invalidates
+// the cache of all services at once. That is acceptable because few of them have many signals.
 func signalsCutoff(now time.Time) time.Time {
 	return now.Add(-recommender.CondenseAfter).Truncate(condensedLifetime)
 }
@@ -37,11 +41,11 @@ type condensedSignals struct {
 
 	signals, nearLimit          []recommender.Signal
 	incidents                   []recommender.Incident
-	signalArrival, surgeArrival time.Time
+	signalArrival, surgeArrival time.Time // as in serviceSignals
 }
 
 // readAllSignals reads signals and incidents. If a service's old ones are in the cache, it reads only those after the cutoff. Otherwise it
-// reads all, and caches the old ones if there are many.
+// reads all, and caches the old ones if there are many. present says which services have rows in each table, and how many old rows.
 func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presence) error {
 	cutoff, cached := signalsCutoff(h.now), map[string]*condensedSignals{}
 	for service, rows := range present.oldRows {
@@ -52,18 +56,18 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 	var reads errgroup.Group
 	readSome := func(read func(context.Context, *histories, []string, time.Time) error, services []string) {
 		services = validNames(services)
-		all := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] != nil })
-		recent := slices.DeleteFunc(services, func(service string) bool { return cached[service] == nil })
+		uncached := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] != nil })
+		withCache := slices.DeleteFunc(services, func(service string) bool { return cached[service] == nil })
 		reads.Go(func() error {
-			for _, part := range splitBySignals(all, present.oldRows) {
+			for _, part := range splitBySignals(uncached, present.oldRows) {
 				if err := read(ctx, h, part, h.now.Add(-signalWindow)); err != nil {
 					return err
 				}
 			}
 			return nil
 		})
-		if len(recent) > 0 {
-			reads.Go(func() error { return read(ctx, h, recent, cutoff) })
+		if len(withCache) > 0 {
+			reads.Go(func() error { return read(ctx, h, withCache, cutoff) })
 		}
 	}
 	readSome(db.readSignals, present.signals)
@@ -73,11 +77,13 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	// A service that was read completely gets its old rows replaced by their condensed form, so that its history is the same as it will be
+	// with the cache.
 	for service, rows := range present.oldRows {
 		if cached[service] == nil && rows >= minSignalsToCache {
 			cached[service] = takeOldSignals(h.history([]byte(service)), cutoff)
 			cached[service].rows, cached[service].discards = rows, h.discards[service]
-			if !h.hasUnreadable() {
+			if !h.hasUnreadable() { // With a missing or forbidden table, the entry may be incomplete.
 				db.condensedSignals.put(service, cutoff, cached[service])
 			}
 		}
@@ -140,12 +146,13 @@ func (s *condensedSignals) addTo(h *model.History) {
 // one signal of each kind for each minute of the last day, and for each ten-minute slot before that. OOM kills and signals near the limit
 // are kept separately for each memory limit.
 //
-// The table also has discarded signals, and rows that only announce an incident. Their time of arrival is recorded all the same. Otherwise
-// the source that watches this table would keep asking for their evaluation.
+// The table also has discarded signals, and rows that only announce an incident. Their time of arrival is recorded all the same. The
+// component that watches this table asks for evaluations until one has seen the newest row, and would otherwise never stop.
 func (db *DB) readSignals(ctx context.Context, h *histories, services []string, from time.Time) error {
 	dayAgo := h.now.Add(-24 * time.Hour)
 	q := momentQuery{
 		table: "recommendation_signals", value: "toFloat64(memory_bytes)", services: services, from: from,
+		// Of a surge, only the time of arrival is used, and only for a day.
 		where: "arrived_at >= " + timeSQL(dayAgo) + " OR NOT " + isSurgeSQL,
 	}
 	found := make([]serviceSignals, len(services))
@@ -162,14 +169,14 @@ func (db *DB) readSignals(ctx context.Context, h *histories, services []string, 
 
 // serviceSignals holds the signals of a service while they are read. All times are in milliseconds.
 type serviceSignals struct {
-	signalArrival, surgeArrival int64          // of the newest signal that is no shortage of CPU, and of the newest that is one
+	signalArrival, surgeArrival int64          // when the newest signal other than a surge, and the newest surge, were stored
 	buckets                     []signalBucket // ordered by period
 }
 
 // signalBucket summarizes the signals of one metric in one period, which is a minute or a slot.
 type signalBucket struct {
 	metric         string
-	period, latest int64
+	period, latest int64            // the number of the minute or slot since 1970, and the time of its latest signal
 	limits         []signalsAtLimit // the highest, ascending
 }
 
@@ -188,7 +195,8 @@ func (b *signalBucket) add(millis, limit int64) {
 
 // add records the signals of one replica at one time. Moments must be added in the order of their times.
 func (s *serviceSignals) add(m *moment, dayAgo int64) {
-	// Of the reports of one signal, the first that knows the limit counts.
+	// One signal can be reported several times, and some reporters do not know the limit. Sort the rows so that the first of each metric is
+	// the earliest report that knows the limit. Only that row is used below.
 	rank := func(row signalRow) int64 {
 		if row.value <= unknownLimit {
 			return math.MaxInt64/2 + row.arrived
@@ -209,11 +217,12 @@ func (s *serviceSignals) add(m *moment, dayAgo int64) {
 			s.signalArrival = max(s.signalArrival, row.arrived)
 		}
 		isRepeat := i > 0 && m.rows[i-1].metric == row.metric
-		// A row without a value only calls for an evaluation, or it announces an incident, whose value readIncidents reads.
+		// A row without a value names no memory limit. It only calls for an evaluation, or announces an incident that is stored in the
+		// other table.
 		if row.value == 0 || isRepeat || m.discarded {
 			continue
 		}
-		s.bucket(row.metric, period).add(m.millis, int64(min(row.value, 1<<62)))
+		s.bucket(row.metric, period).add(m.millis, int64(min(row.value, 1<<62))) // min prevents an overflow.
 	}
 }
 
@@ -228,6 +237,7 @@ func (s *serviceSignals) bucket(metric string, period int64) *signalBucket {
 	return &s.buckets[len(s.buckets)-1]
 }
 
+// addTo converts the buckets to signals, and appends them to the history. h.clamp turns times in the future into the present.
 func (s *serviceSignals) addTo(h *histories, history *model.History) {
 	if s.signalArrival != 0 {
 		history.SignalArrival = time.UnixMilli(s.signalArrival)
@@ -255,7 +265,7 @@ func (s *serviceSignals) addTo(h *histories, history *model.History) {
 
 // appendSignal appends the latest of a bucket's signals at one limit. It also appends the first of them, unless the list has a signal at
 // that limit in the hour before. The first matters because it may have caused a raise before the latest. Without that signal, the raise
-// would look like a person's, which lifts the cap on raises.
+// would look like a person's. Tidemark caps its raises relative to the last size that a person has set, so the cap would rise too.
 func appendSignal(signals []recommender.Signal, latest recommender.Signal, firstTime time.Time) []recommender.Signal {
 	continues := slices.ContainsFunc(signals[max(0, len(signals)-maxLimitsPerBucket):], func(earlier recommender.Signal) bool {
 		return earlier.MemoryBytes == latest.MemoryBytes && earlier.Time.Before(firstTime) && firstTime.Sub(earlier.Time) < time.Hour

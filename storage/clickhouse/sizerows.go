@@ -17,21 +17,25 @@ import (
 )
 
 // This file has the queries that read the past sizes of services from service_allocations (requests and replicas) and
-// service_allocation_details (limits and more). sizes.go turns the rows into histories.
+// service_allocation_details (limits and more). Their rows are called allocations and details.
 //
 // Both tables keep their rows for ever, so a query must not scan all rows of a service. Each table has a projection "weeks", in which
 // ClickHouse keeps aggregates for each service and week. Questions about all rows are written so that this projection answers them.
+//
+// An allocation has three times. since is when the size took effect, and orders the rows. updated_at is the same time as the writer has
+// given it, and links the row to its details. arrived_at is when ClickHouse has stored the row.
 
-// maxSizeRows is how many of the newest rows are read of a service: one a minute, for as long as signals count.
+// maxSizeRows is how many of the newest rows are read of a service: one a minute for 90 days, which is how long an OOM kill affects
+// recommendations (signalWindow).
 const maxSizeRows = int(signalWindow / time.Minute)
 
 // sizeSummary describes all rows of a service in service_allocations. It is read first, to decide which of the rows to read.
 type sizeSummary struct {
 	service  string
 	rows     int
-	earlier  int    // how many of the rows are before the week of readSizeSummaries' argument begin
+	earlier  int    // how many of the rows are from weeks before the period that is asked for
 	newest   int64  // the highest value of the column since, in milliseconds
-	checksum uint64 // the sum of allocation.checksum
+	checksum uint64 // the sum of allocation.checksum; it shows whether cached rows have changed
 }
 
 // checksumSQL is allocation.checksum in SQL. It has to match the expression in the projection.
@@ -52,7 +56,8 @@ func timeSQL(t time.Time) string {
 	return fmt.Sprintf("fromUnixTimestamp64Milli(toInt64(%d), 'UTC')", max(0, t.UnixMilli()))
 }
 
-// readSizeSummaries returns a summary for each of the services that has sizes, in the order of their names.
+// readSizeSummaries returns a summary for each of the services that has sizes, in the order of their names. begin is the start of the
+// period that is asked for. selectPosition makes the first column the index of the row's service.
 func (db *DB) readSizeSummaries(ctx context.Context, services []string, begin time.Time) ([]sizeSummary, error) {
 	var (
 		found          = make([]sizeSummary, len(services))
@@ -76,14 +81,16 @@ func (db *DB) readSizeSummaries(ctx context.Context, services []string, begin ti
 type sizeQuery struct {
 	services []sizeSummary
 	from     time.Time // zero for all rows
-	// withEarlier moves from back to the Monday of its week. Of the rows before that, it adds the first, the last, and the last details of
-	// a size that the service's owner has set.
+	// withEarlier adds the few rows before from that still matter: the service's first row, the last one, which was in force at from, and
+	// the last details of a size that the owner (and not Tidemark) has set. The projection knows only whole weeks, so from is then rounded
+	// down to a Monday.
 	withEarlier bool
 	limit       int // on the rows of all services together, in no order; 0 for no limit
-	// textsFrom is a time of arrival in Unix milliseconds, or 0. Rows that have arrived before it are read without their texts (the labels,
-	// or detailTexts). ClickHouse decompresses the texts of a thousand rows to get at one, unless it can skip a whole part of the table as
-	// too old. It can do that only by the time of arrival. So such a query also leaves out the rows that have arrived more than
-	// maxTimeAhead before from.
+	// textsFrom makes the query cheaper. It is a time of arrival in Unix milliseconds, or 0. Rows that have arrived before it are read
+	// without their texts, such as the labels and the name of the workload. ClickHouse decompresses the texts of a thousand rows to get at
+	// one, unless it can skip a whole part of the table as too old. It can do that only by the time of arrival. For the same reason, such a
+	// query leaves out the rows that have arrived more than a day (maxTimeAhead) before from. Only a wrong clock can date those at from or
+	// later.
 	textsFrom int64
 }
 
@@ -110,18 +117,24 @@ var (
 	}
 )
 
-// sizeSQL returns a query on one of the two tables.
+// sizeSQL returns the SQL for q on one of the two tables. It is made of three pieces:
+//
+//   - with defines place, the index of the row's service, and is_newest, which is true from the service's newest size on.
+//   - rows selects all rows of the services, with texts only for the newest.
+//   - rest restricts their time and number.
+//
+// With q.withEarlier or q.textsFrom, two such SELECTs are combined.
 func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	newest := make([]string, len(q.services))
 	for i, summary := range q.services {
 		newest[i] = strconv.FormatInt(summary.newest, 10)
 	}
-	lowest := newest[0]
+	newestOfService := newest[0] // SQL for the time of the newest size of the row's service
 	if len(newest) > 1 {
-		lowest = fmt.Sprintf("CAST('[%s]', 'Array(Int64)')[place + 1]", strings.Join(newest, ","))
+		newestOfService = fmt.Sprintf("CAST('[%s]', 'Array(Int64)')[place + 1]", strings.Join(newest, ","))
 	}
 	with := fmt.Sprintf("WITH %s AS names, %s AS place, toUnixTimestamp64Milli(%s) >= %s AS is_newest ",
-		nameList(q.names()), positionAmong(q.names()), t.timeColumn, lowest)
+		nameList(q.names()), positionAmong(q.names()), t.timeColumn, newestOfService)
 	rowsWith := func(texts string) string {
 		return fmt.Sprintf("SELECT place, %s, %s FROM %s WHERE service IN names", t.numbers, texts, db.table(t.name))
 	}
@@ -167,7 +180,7 @@ func (db *DB) readSizeRows(ctx context.Context, q sizeQuery) ([]sizeRows, error)
 	found := make([]sizeRows, len(q.services))
 	for i, summary := range q.services {
 		if q.withEarlier || q.from.IsZero() {
-			found[i].allocations = make([]allocation, 0, min(summary.rows-summary.earlier, maxSizeRows)+2)
+			found[i].allocations = make([]allocation, 0, min(summary.rows-summary.earlier, maxSizeRows)+2) // 2 for the earlier rows
 		}
 	}
 	if err := db.readAllocations(ctx, q, found); err != nil {
@@ -236,14 +249,15 @@ type allocation struct {
 	memory                  uint64
 	updated, since, arrived int64 // milliseconds
 	labels                  map[string]string
-	releases                string // the value of labelname.Releases; only readAllocations sets it
+	releases                string // a label that names the workload's running releases; only readAllocations sets it
 }
 
 // allocationNumbers is the SQL for the numeric fields of an allocation.
 const allocationNumbers = "cpu_millis, memory_bytes, replicas, toUnixTimestamp64Milli(updated_at), toUnixTimestamp64Milli(since), toUnixTimestamp64Milli(arrived_at)"
 
-// toService converts the row and its details. The service's Time is the row's arrival, but at least a second before now. Callers pass that
-// time to ask for later rows, and a row can become visible a little after its time of arrival.
+// toService converts the row and its details. The service's Time is the row's arrival, but at least a second before now. Callers poll with
+// that time to get the rows that have arrived later. A row can become visible a little after its time of arrival, so without that second
+// they could miss one.
 func (a *allocation) toService(name string, d details, now time.Time) model.Service {
 	service := model.Service{Name: name, Size: a.size(), Labels: model.UsableLabels(a.labels), Time: time.UnixMilli(min(a.arrived, now.UnixMilli()-1000))}
 	service.DatedAhead = time.UnixMilli(a.arrived).Sub(now) > model.MaxClockError

@@ -14,19 +14,26 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/follow"
 )
 
-// This file reads the past sizes of services, and turns them into the Changes of their histories, each with its cause. sizerows.go has the
-// queries. There are three ways to read a service:
+// This file reads the past sizes of services, and turns them into the Changes of their histories, from which recommendations are computed.
+// A size is stored as an allocation (requests and replicas) with optional details (limits, workload, and whether the service's owner has
+// set it). The rows do not say why Tidemark has changed a size. That cause is found by matching each change with the past targets, which
+// are the sizes that Tidemark has told an agent to apply.
+//
+// Sizes are read for the signalWindow, which is the 90 days in which an OOM kill affects recommendations. Those before the service's
+// sizesCutoff, nine to ten days ago, are called old. They are thinned out and cached in db.condensedSizes for a day (condensedLifetime). A
+// sizeSummary has the number of a service's rows, their checksum and the newest time, and decides what to read. There are three ways to
+// read a service:
 //
 //   - readFewSizes reads a single service with few rows, in as few queries as possible.
-//   - readRecentSizes reads only the last ten days, for a service whose older changes are in the cache (see condensed.go).
+//   - readRecentSizes reads only the last ten days, for a service whose older changes are in the cache.
 //   - readAllSizes reads any other service, and fills that cache.
 
 const (
 	// maxChanges is how many of the newest changes a history keeps: a week with a change every minute. With all changes of such a service,
 	// a decision could take minutes.
 	maxChanges = 10_000
-	// maxReleaseChanges is how many changes of the running releases a history keeps. That allows for about ten releases a day during the
-	// signalWindow.
+	// maxReleaseChanges is how many changes of the workload's running releases (versions of its pod template) a history keeps. That allows
+	// for about ten releases a day during the signalWindow.
 	maxReleaseChanges = 2000
 	// rowsPerRead bounds the memory of reading sizes, at about 400 bytes for each row.
 	rowsPerRead = 40_000
@@ -38,9 +45,9 @@ const (
 )
 
 // readSizes reads the sizes within the signalWindow with their causes, and the last size before it. Of still earlier sizes, it reads the
-// last one that the service's owner has set.
+// last one that the service's owner has set, because raises are capped relative to that size.
 func (db *DB) readSizes(ctx context.Context, h *histories, services []string) error {
-	begin := h.now.Add(-signalWindow - condensedLifetime)
+	begin := h.now.Add(-signalWindow - condensedLifetime) // The window's start moves only once a day, together with the cutoff.
 	if len(services) == 1 && db.condensedSizes.get(services[0], sizesCutoff(services[0], h.now)) == nil {
 		if isDone, err := db.readFewSizes(ctx, h, services[0], begin); isDone || err != nil {
 			return err
@@ -52,12 +59,14 @@ func (db *DB) readSizes(ctx context.Context, h *histories, services []string) er
 	}
 	var cached, others []sizeSummary
 	for _, summary := range summaries {
+		// A service with a row that is dated in the future is always read completely.
 		if db.condensedSizes.get(summary.service, sizesCutoff(summary.service, h.now)) != nil && summary.newest <= h.now.UnixMilli() {
 			cached = append(cached, summary)
 		} else {
 			others = append(others, summary)
 		}
 	}
+	// recentShare estimates which share of a service's rows is after the cutoff.
 	const recentShare = float64(recommender.CondenseAfter+condensedLifetime) / float64(signalWindow)
 	for _, part := range splitByRows(cached, recentShare, recentRowsPerRead) {
 		outdated, err := db.readRecentSizes(ctx, h, part)
@@ -74,8 +83,8 @@ func (db *DB) readSizes(ctx context.Context, h *histories, services []string) er
 	return nil
 }
 
-// checkChangeCount returns ErrTooLarge if the read is Bounded and the histories have too many changes. It takes no lock, so only readSizes,
-// which is the only writer of the count, may call it.
+// checkChangeCount returns ErrTooLarge if the caller has asked for a bound on memory (h.isBounded) and the histories have too many changes.
+// It takes no lock, so only readSizes, which is the only writer of the count, may call it.
 func (h *histories) checkChangeCount() error {
 	if h.isBounded && h.changes > maxHeldChanges {
 		return ErrTooLarge
@@ -116,8 +125,8 @@ func (db *DB) readAllSizes(ctx context.Context, h *histories, summaries []sizeSu
 	return db.addAllSizes(ctx, h, summaries, found, begin)
 }
 
-// readFewSizes is like readAllSizes for one service, but saves the query for its summary, for which the answer to an OOM kill would have to
-// wait. If the service turns out to have many rows, it adds nothing and returns false.
+// readFewSizes is like readAllSizes for one service, but saves the query for its summary, which would delay the raise after an OOM kill. If
+// the service turns out to have many rows, it adds nothing and returns false.
 func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, begin time.Time) (isDone bool, err error) {
 	q, found := sizeQuery{services: []sizeSummary{{service: service}}, limit: 2 * fewRows}, make([]sizeRows, 1)
 	if err := db.readAllocations(ctx, q, found); err != nil {
@@ -125,8 +134,9 @@ func (db *DB) readFewSizes(ctx context.Context, h *histories, service string, be
 	}
 	rows := found[0].allocations
 	if len(rows) == 0 || len(rows) >= q.limit {
-		return len(rows) == 0, nil
+		return len(rows) == 0, nil // A service without rows is done. One that reaches the limit may have more rows.
 	}
+	// These are all rows, so compute the summary from them.
 	q.services[0].rows, q.services[0].newest, q.limit = len(rows), rows[len(rows)-1].since, 0
 	for i := range rows {
 		q.services[0].checksum += rows[i].checksum()
@@ -142,13 +152,15 @@ func (db *DB) addAllSizes(ctx context.Context, h *histories, summaries []sizeSum
 	lists := make([]*changeList, len(summaries))
 	for i, summary := range summaries {
 		lists[i] = &changeList{sizeSummary: summary, now: h.now}
+		// Compute the start of the window from the cutoff instead of from the present time, so that the result is the same with and without
+		// the cache.
 		lists[i].add(found[i], sizesCutoff(summary.service, h.now).Add(recommender.CondenseAfter-signalWindow))
 	}
 	if err := db.completeSizes(ctx, h, lists, begin); err != nil {
 		return err
 	}
 	for i, list := range lists {
-		if !h.hasUnreadable() {
+		if !h.hasUnreadable() { // With a missing or forbidden table, causes may be lacking, and that must not be cached.
 			db.condensedSizes.put(list.service, sizesCutoff(list.service, h.now), list.condense(found[i]))
 		}
 		list.addTo(h)
@@ -160,6 +172,7 @@ func (db *DB) addAllSizes(ctx context.Context, h *histories, summaries []sizeSum
 // services for which that is not possible, as when their old rows have changed. Those have to be read completely.
 func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []sizeSummary) (outdated []sizeSummary, err error) {
 	from := h.now.Add(-recommender.CondenseAfter - condensedLifetime)
+	// Labels are needed only for the newest row of each service. textsFrom skips them for rows that arrived before all of those.
 	leastRecent := slices.MinFunc(summaries, func(a, b sizeSummary) int { return cmp.Compare(a.newest, b.newest) })
 	found, err := db.readSizeRows(ctx, sizeQuery{services: summaries, from: from, textsFrom: leastRecent.newest})
 	if err != nil {
@@ -169,19 +182,20 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []siz
 	for i, summary := range summaries {
 		cutoff := sizesCutoff(summary.service, h.now)
 		old, recent := db.condensedSizes.get(summary.service, cutoff), found[i].from(cutoff)
-		// The newest row was read with its labels only if it arrived at textsFrom or later. That fails only for a copy made by
-		// supersedeFuture, which is dated after its arrival.
+		// The newest row was read with its labels only if it arrived at textsFrom or later. It can have arrived earlier only if it is dated
+		// after its arrival, as supersedeFuture does to outdate the rows of a clock that was ahead.
 		hasNewest := len(recent.allocations) > 0 && recent.allocations[len(recent.allocations)-1].arrived >= leastRecent.newest
-		isCached := old != nil && summary.checksumBefore(recent) == old.checksum
-		if !isCached || !hasNewest {
+		isCacheValid := old != nil && summary.checksumBefore(recent) == old.checksum
+		if !isCacheValid || !hasNewest {
 			outdated = append(outdated, summary)
 			continue
 		}
 		list := old.resume(summary, h.now)
-		recent.details = append(slices.Clone(old.details), recent.details...)
+		recent.details = append(slices.Clone(old.details), recent.details...) // A size without details inherits earlier ones.
 		list.add(recent, time.Time{})
 		lists = append(lists, list)
 	}
+	// A change can follow a target that was given up to follow.Lifetime earlier, so read the targets from further back.
 	if err := db.completeSizes(ctx, h, lists, from.Add(-follow.Lifetime)); err != nil {
 		return nil, err
 	}
@@ -191,8 +205,9 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []siz
 	return outdated, nil
 }
 
-// completeSizes adds the causes to the changes that have just been read, for which it reads the targets from targetsFrom on. It also reads
-// the texts that the newest size inherits.
+// completeSizes adds the causes to the changes that have just been read, for which it reads the targets from targetsFrom on. If an owner
+// has scaled down, it also reads the past recommendations, which the owner may have followed. And it reads the texts that the newest size
+// inherits.
 func (db *DB) completeSizes(ctx context.Context, h *histories, lists []*changeList, targetsFrom time.Time) error {
 	resized, lowered := selectLists(lists, (*changeList).hasNewChanges), selectLists(lists, (*changeList).hasOwnersScaleDown)
 	var reads errgroup.Group // Each of these writes other fields.
@@ -286,13 +301,14 @@ type changeList struct {
 	now time.Time
 
 	changes  []recommender.Change
-	original recommender.Change // the owner's size from before the changes; see recommender.History.Original
+	original recommender.Change // the last size that the owner has set before changes begins, or else the service's first
 	releases []recommender.RunningReleases
 	// lastCached is the index of the last change from the cache, or 0. The changes after it still need their causes.
 	lastCached int
-	// causes is the state of matching changes with targets, as it was after the last old change. The cache stores it.
+	// causes is the state of matching changes with targets, as it was after the last old change. The cache stores it, so that matching can
+	// continue with the recent changes.
 	causes  model.Causes
-	targets model.Targets // cleared by addCauses
+	targets model.Targets // the past targets to match; addCauses clears them when it is done
 
 	last        allocation // the newest row
 	lastDetails details
@@ -302,11 +318,13 @@ type changeList struct {
 func (l *changeList) add(rows sizeRows, begin time.Time) {
 	l.last = rows.allocations[len(rows.allocations)-1]
 	l.lastDetails = detailsOf(&l.last, rows.details)
-	allocations := withoutSuperseded(rows.allocations)
+	allocations := withoutSuperseded(rows.allocations) // Drop the rows of a clock that was ahead, if later ones replace them.
+	// first is the index of the size that was in force at begin.
 	first := max(0, sort.Search(len(allocations), func(i int) bool { return allocations[i].since >= begin.UnixMilli() })-1)
 	if first > 0 {
 		l.original = ownersSize(l.toChange(&allocations[0], rows.details), rows.details, allocations[first].since)
 	}
+	// h is only a scratch value, for the use of its methods AddChange and AddReleases.
 	h := model.History{History: recommender.History{Changes: slices.Grow(l.changes, len(allocations)-first), Releases: l.releases}}
 	if n := len(l.changes); n > 0 {
 		h.Current, h.Limits = l.changes[n-1].Size, l.changes[n-1].Limits
@@ -317,7 +335,9 @@ func (l *changeList) add(rows sizeRows, begin time.Time) {
 		if i == first || allocations[i].releases != allocations[i-1].releases {
 			h.AddReleases(change.Time, allocations[i].releases)
 		}
-		if len(h.Changes) > 1 { // The first size has followed no target.
+		// If the writer's clock was wrong, the time of arrival tells which targets a change can have followed. The first size is no
+		// change, and has followed none.
+		if len(h.Changes) > 1 {
 			l.targets.AddArrival(time.UnixMilli(allocations[i].since), time.UnixMilli(allocations[i].arrived))
 		}
 	}
@@ -341,6 +361,7 @@ func (l *changeList) countOld() int {
 // addTo puts the newest maxChanges changes and the current size into the service's history.
 func (l *changeList) addTo(h *histories) {
 	if excess := len(l.changes) - maxChanges; excess > 0 {
+		// The oldest changes are dropped. If the owner has made one of them, the last such change becomes the original.
 		l.original = cmp.Or(l.original, l.changes[0])
 		for _, change := range l.changes[:excess] {
 			if change.Origin == recommender.OriginOwner {

@@ -10,9 +10,11 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Any program may write to service_allocations, so a row can have an invalid name or an impossible size. Reads skip such services, or treat
-// the amount as unknown. This file finds those rows, so that the server and `tidemark schema check` can tell the user.
+// Any program may write to service_allocations, the table of the services' requests and replicas, so a row can have an invalid name or an
+// impossible size. Reads skip such services, or treat the amount as unknown. This file finds those rows, so that the server and `tidemark
+// schema check` can tell the user.
 
+// renameService is the remedy for an invalid name. A row with 0 replicas deletes a service.
 const renameService = "write it under a valid name, and a row with 0 replicas for this one"
 
 // allocationFaults are what can be wrong with the newest row of a service. Only the first that applies is reported.
@@ -41,13 +43,15 @@ var allocationFaults = []struct{ condition, text string }{
 // Skipped returns a sentence for each reason why services are skipped or their sizes cannot be used, with an example and a count.
 // It reads no labels, so it is cheap enough to call every minute.
 func (db *DB) Skipped(ctx context.Context) ([]string, error) {
+	// fault is the SQL for the number of a row's first fault in allocationFaults, counted from 1, or 0 if the row has none.
 	var cases strings.Builder
 	for i, fault := range allocationFaults {
 		fmt.Fprintf(&cases, "%s, %d, ", fault.condition, i+1)
 	}
 	fault := "multiIf(" + cases.String() + "0)"
-	// A projection of the table has the lowest and highest amounts of each service. Use it to rule out the services that have never had a
-	// fault, and read the newest row only of the others.
+	// ClickHouse keeps the lowest and highest amounts of each service in a projection, which is cheap to read. The subquery gives these
+	// extremes the names of the real columns, so that fault applies to them. That rules out the services that have never had a fault, and
+	// the newest row is read only of the others.
 	suspects := fmt.Sprintf(`service IN (SELECT service FROM (
 			SELECT service, cpu AS cpu_millis, most AS replicas, arrayJoin([high, low]) AS memory_bytes FROM (
 				SELECT service, max(cpu_millis) AS cpu, max(replicas) AS most, max(memory_bytes) AS high, minIf(memory_bytes, memory_bytes > 0) AS low
@@ -64,6 +68,8 @@ func (db *DB) Skipped(ctx context.Context) ([]string, error) {
 	err := db.scan(ctx, sql, func() {
 		sentences = append(sentences, describeServices(example, int(count))+" in service_allocations "+allocationFaults[kind-1].text)
 	}, &kind, &count, &example)
+	// Rows that were stored while ClickHouse's clock was ahead hide later ones. DB.Services tries to repair that, and leaves its error
+	// here.
 	if failure := db.supersedeFailure.Load(); failure != nil && *failure != nil {
 		sentences = append(sentences, "sizes in service_allocations are dated in the future and hide those that are written after them, "+
 			"because the server cannot replace them: "+(*failure).Error())
@@ -71,7 +77,7 @@ func (db *DB) Skipped(ctx context.Context) ([]string, error) {
 	return sentences, err
 }
 
-// describeServices names one of several services in a message. Anybody may have written the name.
+// describeServices names one of several services in a message. Anybody may have written the name, so it is quoted and shortened.
 func describeServices(example string, count int) string {
 	text := "service " + strconv.Quote(example)
 	if len(example) > model.MaxNameLength {
@@ -83,7 +89,8 @@ func describeServices(example string, count int) string {
 	return text
 }
 
-// SignalKinds returns the metrics whose samples count as signals, or none if the user may not see the view that names them.
+// SignalKinds returns the metrics whose samples count as signals, which cause an evaluation at once. It returns none if the user may not
+// see the view that names them.
 func (db *DB) SignalKinds(ctx context.Context) (kinds []string, err error) {
 	found, err := db.inspect(ctx)
 	for kind := range strings.SplitSeq(found.signalKinds(), ", ") {

@@ -4,11 +4,16 @@ import "slices"
 
 // This file lists all tables with their properties. The grants, the retention, the sharding and the handling of a missing table are derived
 // from that list.
+//
+// Samples (measurements of replicas) go to prometheus_metrics. Materialized views turn them into usage, and into signals, which are events
+// such as an OOM kill that cause an evaluation at once. service_allocations has the sizes that services have had.
 
 // Table describes a table, apart from its columns, which the migrations have.
 type Table struct {
 	Name string
 
+	// readers and writers are the ClickHouse roles that get SELECT and INSERT on the table. Only materialized views or migrations write a
+	// table without writers. A table without readers is only for people's own queries.
 	readers, writers roleSet
 	traits           trait
 	// expiresBy is the SQL for the time from which a row's retention counts: --sample-days for samples, and --history-days for the rest. It
@@ -22,35 +27,45 @@ type Table struct {
 type trait uint
 
 const (
-	// busy tables get an insert every few seconds, and therefore have the settings wideMerges.
+	// busy tables get an insert every few seconds, and are therefore configured to merge many of these small inserts at a time
+	// (wideMerges).
 	busy trait = 1 << iota
-	// synced tables are those in which a missing row changes a decision. A replica catches up on them before it is read.
+	// synced tables are those in which a missing row changes a decision. Before Tidemark reads from a ClickHouse replica, it waits for that
+	// replica to fetch the missing rows of these tables.
 	synced
 	// forbidsScaleDown marks the tables whose rows can forbid a scale-down, so that losing rows is dangerous. Usage is not among them,
 	// because the recommender sees a gap in the usage and stops scale-downs by itself. It cannot see a gap in these tables.
 	forbidsScaleDown
-	// firstShard tables are not spread over shards, so that a batch of recommendations is stored all or none.
+	// firstShard tables are kept whole on the first shard of a ClickHouse cluster, so that, for example, a batch of recommendations is
+	// stored all or none.
 	firstShard
-	// required tables are those without which no OOM kill is answered. All others are optional.
+	// required tables are those without which Tidemark cannot raise memory after an OOM kill. All others are optional.
 	required
-	// holdsCPU and holdsMemory say which resource is not scaled down while an optional table cannot be used. The tables of advice need
-	// neither, because the rule that follows advice changes nothing without it.
+	// holdsCPU and holdsMemory mark the optional tables that hold back scale-downs of CPU or of memory while they are missing or forbidden.
+	// The two tables with the advice of external recommenders need neither trait: if their rows cannot be read, there is no advice, and the
+	// rule that would follow it changes nothing.
 	holdsCPU
 	holdsMemory
 	holdsAll = holdsCPU | holdsMemory
 )
 
 const (
-	ingesters  = roleServer | rolePrometheus // report sizes and usage
-	evaluators = ingesters | roleReader      // call Histories
+	// Each role belongs to one program. roleServer is Tidemark's server, and roleReader the commands that try out policies. rolePrometheus,
+	// roleClickHouse and roleExternal are the commands `tidemark source prometheus`, `clickhouse` and `external`. roleWriter is for users'
+	// own programs that insert samples and sizes.
+	ingesters  = roleServer | rolePrometheus // store sizes and usage
+	evaluators = ingesters | roleReader      // read all the input of a recommendation
 
+	// arrivalSQL is the time at which a row was stored, in the type that a TTL needs.
 	arrivalSQL = "toDateTime(arrived_at)"
 )
 
-// droppedTable is created by migration 9, and migration 22 moves its rows into component_reports. It is dropped after the migrations.
+// droppedTable is obsolete, and therefore not in Tables. It is created by migration 9, and migration 22 moves its rows into
+// component_reports. It is dropped after the migrations.
 const droppedTable = "component_identities"
 
-// Tables lists all tables that exist after the migrations. schema_migrations comes last, because it shows that the others are complete.
+// Tables lists all tables that exist after the migrations. With shards, their Distributed tables are created in this order.
+// schema_migrations comes last, so that its existence shows that the others are complete.
 var Tables = []Table{
 	{Name: "prometheus_metrics", readers: ingesters, writers: ingesters | roleWriter, traits: required | busy, expiresBy: "arrived_at"},
 	{Name: "service_usage", readers: evaluators, writers: ingesters, traits: required | synced, expiresBy: "slot"},

@@ -16,13 +16,15 @@ import (
 // and killed again before that. So this file reads the memory limits of past targets, which are the sizes that agents were told to apply.
 // Few services need them.
 
-// needsTargetLimits reports whether a signal or a report of thrashing names a memory limit that the stored sizes do not confirm. Only the
-// limit of a past target can confirm it then.
+// needsTargetLimits reports whether a signal or a report of thrashing (repeated disk reads for lack of page cache) names a memory limit
+// that the stored sizes do not confirm. Only the limit of a past target can confirm it then.
 func needsTargetLimits(h *model.History) bool {
-	if !h.Limits.Known {
+	if !h.Limits.Known { // No source reports the service's limits, so there are none to compare with.
 		return false
 	}
-	// Ask the recommender which limit it would accept if there had been no targets at all.
+	// MemoryAt returns the limit that the recommender accepts for a signal. Call it on a copy of the history that claims to know all
+	// targets and has none. If it then accepts less than the signal names, only a target can confirm the signal. A signal whose reporter
+	// does not know the limit has the value unknownLimit.
 	withoutTargets := h.History
 	withoutTargets.TargetLimitsKnown = true
 	isUnconfirmed := func(s recommender.Signal) bool {
@@ -46,14 +48,15 @@ func (db *DB) readTargetLimits(ctx context.Context, h *histories, services []str
 		service string
 		limit   recommender.TargetLimit
 	)
-	// A row can be written long after its target was given, if a server stopped and the next one added it (see CompleteRescues). The
-	// revision has the real time, in Unix microseconds, if a Tidemark server has chosen it. So take the earlier of the two times, unless
-	// the revision is too small to be a recent time.
+	// The row of an urgent raise is written after the raise. If the server stops in between, the next server adds the row, so its
+	// written_at can be much too late. The revision has the real time, in Unix microseconds, if a Tidemark server has chosen it. So take
+	// the earlier of the two times, unless the revision is too small to be a time within the period that is read.
 	begin := h.now.Add(-signalWindow)
 	targetTime := fmt.Sprintf("if(revision >= %d, least(written_at, toDateTime(intDiv(revision, 1000000), 'UTC')), written_at)", begin.UnixMicro())
 	sql := fmt.Sprintf(`SELECT service, min(%s), toInt64(assumeNotNull(target_memory_limit_bytes)) AS bytes FROM %s
 		WHERE %s AND written_at >= toDateTime(%d) AND target_memory_limit_bytes > current_memory_limit_bytes GROUP BY service, bytes`,
 		targetTime, db.table("service_recommendation_limits"), oneOf(services), begin.Unix())
+	// No other query fills the histories at this point, so h needs no lock.
 	err := db.scan(ctx, sql, func() {
 		history := h.history([]byte(service))
 		history.TargetLimits = append(history.TargetLimits, limit)

@@ -18,15 +18,17 @@ import (
 // The bits are written before the usage and read after it, so a reader who sees a slot also sees its bit.
 const (
 	slotSeconds   = int64(recommender.SlotLength / time.Second)
-	periodSeconds = 48 * slotSeconds
+	periodSeconds = 48 * slotSeconds // eight hours
 )
 
-// slotBit returns the period of a slot and its bit in that period.
+// slotBit takes the start of a slot, and returns the start of its period and the slot's bit in that period. Times are Unix seconds.
 func slotBit(start int64) (period int64, bit uint64) {
 	offset := uint64(start) % uint64(periodSeconds)
 	return start - int64(offset), 1 << (offset / uint64(slotSeconds))
 }
 
+// saveThrottlingKnown stores the bits for the usage, which is keyed by service. ClickHouse combines several rows of a period with a bitwise
+// OR. If the table is missing or forbidden, the rows are left out.
 func (db *DB) saveThrottlingKnown(ctx context.Context, usage map[string][]recommender.Slot) error {
 	var rows [][]any
 	for service, slots := range usage {
@@ -44,13 +46,15 @@ func (db *DB) saveThrottlingKnown(ctx context.Context, usage map[string][]recomm
 	return db.insertOptional(ctx, "service_throttling_known", "service, period, slots", rows)
 }
 
-// readThrottlingKnown sets ThrottlingKnown in the usage that has been read.
+// readThrottlingKnown sets ThrottlingKnown in the slots that have already been read into h. If the table is missing or forbidden,
+// tolerateRead notes that in h instead of failing.
 func (db *DB) readThrottlingKnown(ctx context.Context, h *histories, services []string) error {
 	var (
 		service proto.ColStr
 		period  proto.ColUInt32
 		bits    proto.ColUInt64
 	)
+	// recommender.Window is how far back usage is read. Begin one period earlier, to include the period in which the window starts.
 	sql := fmt.Sprintf("SELECT service, toUnixTimestamp(period), CAST(slots, 'UInt64') FROM %s WHERE service IN (%s) AND period > toDateTime(%d)",
 		db.table("service_throttling_known"), nameList(services), h.now.Add(-recommender.Window).Unix()-periodSeconds)
 	return db.tolerateRead(h, "service_throttling_known", db.query(ctx, sql, func(i int) {

@@ -13,8 +13,13 @@ import (
 )
 
 // This file reads the past of a single service for display, in more detail than an evaluation needs.
+//
+// A slot is ten minutes of usage. A signal is an event that causes an evaluation at once, such as an OOM kill, and an incident is an event
+// such as a crash. A discard is a period whose input a person has declared wrong, and that input is left out. The functions here reuse the
+// readers of an evaluation, which put their results into a value of the type histories.
 
 const (
+	// maxSignals is how many signals SignalsOf returns at most.
 	maxSignals = 20_000
 	// maxSeries is how many replicas' samples are read of each metric. The busiest are kept.
 	maxSeries = 50
@@ -30,7 +35,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 	}
 	lists, err := db.readSizesSince(ctx, services, time.Time{}, now)
 	if err == nil {
-		err = db.completeSizes(ctx, &h, lists, now.Add(-signalWindow))
+		err = db.completeSizes(ctx, &h, lists, now.Add(-signalWindow)) // adds the cause of each change
 	}
 	if err != nil {
 		return nil, err
@@ -38,7 +43,7 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 	for _, list := range lists {
 		list.addTo(&h)
 	}
-	present, err := db.readPresence(ctx, services, now)
+	present, err := db.readPresence(ctx, services, now) // tells which of the tables below have rows for the service
 	err = cmp.Or(err, db.readDiscards(ctx, &h, present.discards), db.readTargetLimits(ctx, &h, services))
 	if err == nil && len(present.settings) > 0 {
 		err = db.readSettings(ctx, &h, nameList(services))
@@ -47,18 +52,20 @@ func (db *DB) Sizes(ctx context.Context, service string, now time.Time) (*model.
 		err = db.readAllSignals(ctx, &h, &present) // For a change without a stored cause, the signals show who has made it.
 	}
 	if err == nil {
+		// For a service that was short of CPU, note whether the table with the causes of changes can be read, as an evaluation does.
 		err = db.checkCPUCauses(ctx, &h, h.selectServices(services, hasCPUIncident))
 	}
-	h.finish()
-	db.holdForTables(&h)
+	h.finish()           // sorts the signals and incidents
+	db.holdForTables(&h) // notes which optional tables are missing or forbidden
 	return h.history([]byte(service)), err
 }
 
-// Slots returns the usage of a service in the slots that begin from start to end, oldest first.
+// Slots returns the usage of a service in the slots that begin between start and end inclusive, oldest first.
 func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) ([]recommender.Slot, error) {
 	if !model.ValidName(service) {
 		return nil, nil
 	}
+	// The readers begin recommender.Window before h.now. Choose h.now so that they begin at start. Slots after end are removed below.
 	h := histories{now: start.Add(recommender.Window), found: map[string]*model.History{}}
 	err := cmp.Or(db.readDiscards(ctx, &h, []string{service}), db.readUsage(ctx, &h, []string{service}))
 	h.dropDiscardedUsage()
@@ -72,6 +79,7 @@ func (db *DB) Slots(ctx context.Context, service string, start, end time.Time) (
 		err = db.readCPUPeaks(ctx, &h, []string{service})
 	}
 	slots := h.history([]byte(service)).Usage
+	// Other programs can write to the table. Show an impossible amount as not measured.
 	for i := range slots {
 		slot := &slots[i]
 		if slot.CPUMillis > size.MaxCPUMillis {
@@ -95,6 +103,7 @@ type Series struct {
 // Series returns a service's samples in the slots that begin from start to end. It keeps the highest sample of each interval of step
 // seconds. Its cost grows with the number of slots, because the table is ordered by slot first.
 func (db *DB) Series(ctx context.Context, service string, start, end time.Time, step int64) (all []Series, err error) {
+	// usageKept and cacheKept are the SQL conditions that a slot's usage, and its page cache, are not discarded.
 	err = db.readKeptSlots([]string{service}, start, func(usageKept, cacheKept string) error {
 		all, err = db.readSeries(ctx, service, start, end, step, fmt.Sprintf("if(metric_name = '%s', %s, %s)", model.MetricPageCache, cacheKept, usageKept))
 		return err
@@ -103,7 +112,9 @@ func (db *DB) Series(ctx context.Context, service string, start, end time.Time, 
 }
 
 func (db *DB) readSeries(ctx context.Context, service string, start, end time.Time, step int64, kept string) ([]Series, error) {
-	// The conditions on valid samples are those of service_usage_view.
+	// The query returns one row for each metric and replica. maxMap builds two arrays: the start of each step, and the highest amount in
+	// it. A sample that is dated in the future counts at its arrival. The bounds on value are those with which service_usage_view drops
+	// invalid samples.
 	sql := fmt.Sprintf(`WITH metric_name = '%s' AS is_cpu,
 			maxMap([toInt64(intDiv(toUnixTimestamp(least(ts, arrived_at)), %d) * %[2]d)], [toInt64(if(is_cpu, ceil(1000 * value), value))]) AS steps
 		SELECT metric_name, steps.1, steps.2 FROM %s
@@ -134,13 +145,14 @@ type Signal struct {
 	CPUMillis       int64 // of a shortage of CPU
 }
 
-// SignalsOf returns the signals of a service, each once and oldest first. If there are too many, the oldest are cut: shortages of
-// CPU first, and OOM kills last.
+// SignalsOf returns the signals of a service, each once and oldest first. If there are more than maxSignals, cut is true. Shortages of CPU
+// are then left out first and OOM kills last, each beginning with the oldest.
 func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Time) (signals []Signal, cut bool, err error) {
 	signals, cut, err = db.readSignalsOf(ctx, service, start, end, nil)
 	if err != nil || len(signals) == 0 {
 		return nil, false, err
 	}
+	// Most services have no signals or no discards. So the discards are read only now, and the query is repeated only if there are any.
 	var h histories
 	if err := db.readDiscards(ctx, &h, []string{service}); err != nil || len(h.discards) == 0 {
 		return signals, cut, err
@@ -148,6 +160,8 @@ func (db *DB) SignalsOf(ctx context.Context, service string, start, end time.Tim
 	return db.readSignalsOf(ctx, service, start, end, h.discards)
 }
 
+// readSignalsOf is SignalsOf for known discards. The query merges repeated reports of a signal, and takes the memory limit from the first
+// report that knows it (firstKnownLimit). isSurgeSQL is true for a shortage of CPU.
 func (db *DB) readSignalsOf(ctx context.Context, service string, start, end time.Time, discarded discards) (signals []Signal, cut bool, err error) {
 	sql := fmt.Sprintf(`SELECT ts, metric_name, replica, toInt64(%s) FROM %s
 		WHERE service = %s AND ts BETWEEN fromUnixTimestamp64Milli(toInt64(%d)) AND fromUnixTimestamp64Milli(toInt64(%d)) AND memory_bytes < %d AND NOT %s
@@ -171,7 +185,8 @@ func compareSignals(a, b Signal) int {
 	return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Metric, b.Metric), cmp.Compare(a.Replica, b.Replica))
 }
 
-// addCPUAmounts sets CPUMillis in sorted signals, unless service_trouble cannot be read.
+// addCPUAmounts sets CPUMillis in the shortages of CPU among the sorted signals. The amounts are in service_trouble, the table of
+// incidents. If that is missing or forbidden, they stay 0.
 func (db *DB) addCPUAmounts(ctx context.Context, service string, signals []Signal) error {
 	sql := fmt.Sprintf("SELECT ts, metric_name, replica, toInt64(round(1000 * value)) FROM %s WHERE service = %s AND %s AND ts BETWEEN toDateTime(%d) AND toDateTime(%d)",
 		db.table("service_trouble"), quoteText(service), isSurgeSQL, signals[0].Time.Unix(), signals[len(signals)-1].Time.Unix()+1)

@@ -11,9 +11,11 @@ import (
 
 // This file stores and reads the hourly totals of each tenant: how much CPU and memory its services have requested, used and been
 // recommended.
+//
+// A tenant is the part of a service's name before the first slash, which on Kubernetes is the namespace by default.
 
-// wholeFleet is the tenant name of the rows that sum all tenants. With these rows, the totals of many tenants are read as fast as those of
-// one. No real tenant has a slash in its name.
+// wholeFleet is the tenant name of the rows that sum all tenants. With these rows, the total of all tenants is read as fast as that of one.
+// No real tenant has a slash in its name.
 const wholeFleet = "/"
 
 // Totals are the sums over some services, with all their replicas.
@@ -31,7 +33,7 @@ type HourTotals struct {
 	Kills uint64
 }
 
-// SaveTotals replaces the totals of all tenants for some hours.
+// SaveTotals replaces the totals of all tenants for some hours. hours is keyed by the hour, and then by the tenant.
 func (db *DB) SaveTotals(ctx context.Context, hours map[time.Time]map[string]Totals) error {
 	var rows [][]any
 	for hour, tenants := range hours {
@@ -52,7 +54,8 @@ func (db *DB) SaveTotals(ctx context.Context, hours map[time.Time]map[string]Tot
 	return db.insertRows(ctx, "tenant_totals", columns, rows)
 }
 
-// Totals returns the sums of some tenants, or of all if none is named, for the hours since a time that have any. The oldest is first.
+// Totals returns the hourly sums over the given tenants, or over all if none is named, from since on and oldest first. Hours without stored
+// totals are left out.
 func (db *DB) Totals(ctx context.Context, tenants []string, since time.Time) ([]HourTotals, error) {
 	kills, err := db.killsByHour(ctx, tenants, since)
 	if err != nil {
@@ -75,7 +78,7 @@ func (db *DB) Totals(ctx context.Context, tenants []string, since time.Time) ([]
 	return hours, err
 }
 
-// killsByHour counts OOM kills by the Unix time of their hour. Kills that were discarded count too.
+// killsByHour counts OOM kills by the Unix time of their hour. Kills that a person has later declared wrong (discarded) count too.
 func (db *DB) killsByHour(ctx context.Context, tenants []string, since time.Time) (map[int64]uint64, error) {
 	ofTenants := "true"
 	if len(tenants) > 0 {
@@ -86,6 +89,7 @@ func (db *DB) killsByHour(ctx context.Context, tenants []string, since time.Time
 		hour  time.Time
 		count uint64
 	)
+	// uniqExact counts a kill once, even if it has several rows. The condition on arrived_at lets ClickHouse skip the older partitions.
 	sql := fmt.Sprintf(`SELECT toStartOfHour(ts) AS hour, uniqExact(service, replica, ts) FROM %s
 		WHERE metric_name = '%s' AND ts >= toDateTime(%d) AND arrived_at >= toDateTime(%[3]d) AND %s GROUP BY hour`,
 		db.table("recommendation_signals"), model.MetricMemoryKill, since.Unix(), ofTenants)

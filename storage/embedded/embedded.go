@@ -23,8 +23,8 @@ type Engine struct {
 	stop              func() error
 }
 
-// Start opens or creates a data directory, with the layout of "tidemark up --data". The context only limits the download: the
-// engine runs until [Engine.Close]. A process can start one engine, once.
+// Start opens or creates a data directory, of the same kind as that of "tidemark up --data", and starts ClickHouse on it. The context only
+// limits the download of the library: the engine runs until [Engine.Close]. A process can start one engine, once.
 func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engine, err error) {
 	if directory == "" {
 		return nil, errors.New("the embedded ClickHouse needs a directory for its data")
@@ -32,6 +32,7 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engin
 	if err := engine.Install(ctx, logger); err != nil {
 		return nil, err
 	}
+	// Lock the directory, so that no other process uses it.
 	claim, err := datadir.Dir(directory).Claim()
 	if err != nil {
 		return nil, err
@@ -41,6 +42,7 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engin
 			claim.Release()
 		}
 	}()
+	// If "tidemark restore" has unpacked a backup, it replaces the data now. replaced is where the old data has been moved.
 	replaced, err := claim.Activate()
 	if err != nil {
 		return nil, err
@@ -66,9 +68,11 @@ func Start(ctx context.Context, directory string, logger *slog.Logger) (_ *Engin
 	}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
+	// Write the address into the directory, where other commands look for it.
 	claim.Announce(listener.Addr().String())
 	stop := sync.OnceValue(func() error {
 		defer claim.Release()
+		// Once the port is closed, another user could listen on it. So first stop other commands from sending the password there.
 		claim.WithdrawPassword()
 		return errors.Join(server.Close(), <-served)
 	})

@@ -10,15 +10,18 @@ import (
 )
 
 // ClickHouse sends rows in blocks. A block stores its rows column by column, and each column has a name, a type and then its values. The
-// network protocol has one more byte in each column, between the type and the values, than the format that the engine reads and writes.
-// That byte has to be removed from a client's blocks and added to the engine's.
+// network protocol has one more byte in each column, between the type and the values, than the Native format, which the engine (ClickHouse
+// as a library in this process) reads and writes. That byte has to be removed from a client's blocks and added to the engine's.
 //
 // To find a column, one has to know where the previous one ends. So the functions below walk through a block, and skip its values without
 // decoding them.
+//
+// They are methods of reader, which keeps all bytes that it has read in r.data, and its first error in r.err. take(n) reads n bytes, number
+// a variable-length integer, and text a string.
 
 const (
-	maxType = 1 << 16 // bytes of a type, which is parsed by recursion
-	maxRows = 1 << 40
+	maxType = 1 << 16 // the longest name of a type in bytes, which bounds the recursion over nested types
+	maxRows = 1 << 40 // keeps the number of rows times the width of a value from overflowing
 )
 
 // column says where in a block the type and the values of a column begin.
@@ -35,14 +38,15 @@ func (r *reader) block(fromClient bool) (columns []column, rows int) {
 		r.err = fmt.Errorf("%w: more than %d columns", errMalformed, maxColumns)
 	}
 	for i := 0; i < count && r.err == nil; i++ {
-		r.text()
+		r.text() // the column's name
 		c := column{typeAt: r.pos}
 		c.dataType = proto.ColumnType(r.text())
-		if len(c.dataType) > maxType || fromClient && r.byte() != 0 { // A byte other than 0 announces a custom serialization.
+		// r.byte reads the extra byte. A value other than 0 announces a custom serialization, which is not supported.
+		if len(c.dataType) > maxType || (fromClient && r.byte() != 0) {
 			r.err = errMalformed
 			break
 		}
-		if fromClient {
+		if fromClient { // Remove the extra byte. Nothing after it has been read yet, so it is the last one in r.data.
 			r.pos--
 			r.data = r.data[:r.pos]
 		}
@@ -84,7 +88,7 @@ func (r *reader) column(t proto.ColumnType, rows int) {
 			r.take(r.number())
 		}
 	case proto.ColumnTypeNullable:
-		r.take(rows)
+		r.take(rows) // one byte for each row, which says whether it is NULL
 		r.column(t.Elem(), rows)
 	case proto.ColumnTypeArray, proto.ColumnTypeMap, "Nested": // First comes the end offset of each row, then the elements of all rows.
 		if ends := r.take(8 * rows); ends != nil {
@@ -113,6 +117,8 @@ func (r *reader) dictionary(t proto.ColumnType, rows int) {
 	if t.Base() == proto.ColumnTypeNullable {
 		t = t.Elem() // the first value stands for NULL
 	}
+	// The rows may come in several chunks. Each has flags, whose lowest two bits give the width of an index (1, 2, 4 or 8 bytes), the
+	// number of distinct values, those values, the number of indexes (keys), and the indexes.
 	for rows > 0 && r.err == nil {
 		keyWidth := 1 << (r.uint64() & 3)
 		r.column(t, r.uint64())
@@ -146,7 +152,8 @@ func elements(t proto.ColumnType) []proto.ColumnType {
 	return nil
 }
 
-// split splits a list of types, each of which may have a name before it, as in "a UInt8, b Enum8('x, y' = 1)".
+// split splits a list of types, each of which may have a name before it, as in "a UInt8, b Enum8('x, y' = 1)". It drops the names. Commas
+// and spaces within quotes or parentheses do not count.
 func split(list string) []proto.ColumnType {
 	var types []proto.ColumnType
 	start, depth := 0, 0
@@ -193,7 +200,7 @@ func width(t proto.ColumnType) int {
 		return 32
 	case "FixedString":
 		n, _ := strconv.Atoi(string(t.Elem()))
-		return min(max(n, 0), growStep)
+		return min(max(n, 0), growStep) // The client chooses n, so bound it against an overflow.
 	case "Decimal":
 		digits, _, _ := strings.Cut(string(t.Elem()), ",")
 		n, _ := strconv.Atoi(digits)

@@ -16,22 +16,23 @@ import (
 )
 
 // conn is a client's connection to the embedded ClickHouse. It handles the login, and runs the client's statements in a session of the
-// engine. One goroutine reads the client's packets, and another one answers them.
+// engine, which is ClickHouse as a library in this process. A session has its own settings and current database. One goroutine reads the
+// client's packets, and another one answers them.
 type conn struct {
 	server   *Server
 	net      net.Conn
-	packets  chan packet
+	packets  chan packet       // from the goroutine that reads to the one that answers
 	gaveUp   chan struct{}     // has a value once the client has cancelled a query or gone
 	database string            // from the login; a new session starts in it
 	session  *session          // nil until it is needed
 	tag      string            // the session's log_comment, by which Server.cancel finds its query
 	settings map[string]string // given with the latest query
-	headers  map[string][]byte // the cache of insertHeader
-	changes  uint64            // Server.changes at the time when headers was last cleared
+	headers  map[string][]byte // caches the names and types of the columns that each INSERT expects
+	changes  uint64            // the server's count of possible changes to tables when headers was last cleared
 
 	out        proto.Buffer // small packets that are sent with the next large one
 	compressor *compress.Writer
-	compressed bool
+	compressed bool // whether the current query wants its result compressed
 }
 
 // serve serves a client until it disconnects or violates the protocol.
@@ -42,7 +43,7 @@ func (s *Server) serve(client net.Conn) {
 		return
 	}
 	defer s.connections.Release(1)
-	in := newPacketReader(client, &memory{all: s.buffers})
+	in := newPacketReader(client, &memory{all: s.buffers}) // Its buffers count against a limit that all connections share.
 	defer in.dropBuffers()
 	defer func() {
 		if c.session != nil {
@@ -63,7 +64,7 @@ func (s *Server) serve(client net.Conn) {
 		}
 	}
 	client.Close()
-	for range c.packets { // until the other goroutine has ended
+	for range c.packets { // Drain the channel, so that the reading goroutine does not block and can end.
 	}
 }
 
@@ -72,6 +73,8 @@ func (c *conn) read(in *packetReader) {
 	defer close(c.packets)
 	for {
 		next := in.next()
+		// The answering goroutine may be waiting in awaitSession, where it reads no packets. This is the only sender, so the length check
+		// keeps the send from blocking.
 		if (next.err != nil || next.code == proto.ClientCodeCancel) && len(c.gaveUp) == 0 {
 			c.gaveUp <- struct{}{}
 		}
@@ -105,7 +108,7 @@ func (c *conn) greet(in *packetReader) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	return in.addendum()
+	return in.addendum() // the client's last message of the handshake
 }
 
 // awaitSession opens the session, unless it is open or the client gives up before its turn.
@@ -120,11 +123,11 @@ func (c *conn) awaitSession() error {
 	select {
 	case <-c.gaveUp:
 		return net.ErrClosed
-	case c.server.opening <- struct{}{}:
+	case c.server.opening <- struct{}{}: // The channel has room for one value, and serves as a lock.
 		defer func() { <-c.server.opening }()
 	}
 	err := c.openSession()
-	if err != nil && c.session != nil { // It would be in the wrong database.
+	if err != nil && c.session != nil { // The session is open, but its setup has failed, so it may be in the wrong database.
 		c.session.close()
 		c.session = nil
 	}
@@ -135,6 +138,7 @@ func (c *conn) openSession() (err error) {
 	if c.session, err = c.server.engine.session(); err != nil {
 		return err
 	}
+	// Pretty type names have line breaks, which must not get into the types of columns that are sent to the client.
 	if err := c.execute("SET print_pretty_type_names = 0, log_comment = " + quote(c.tag)); err != nil {
 		return err
 	}
@@ -158,16 +162,17 @@ func (c *conn) answer(p packet) error {
 		}
 		proto.ServerCodePong.Encode(&c.out)
 	case proto.ClientTablesStatusRequest:
-		c.out.PutRaw(p.block)
+		c.out.PutRaw(p.block) // The packet reader has already encoded the answer.
 	case proto.ClientCodeQuery:
 		c.compressed = p.query.compressed
 		err := c.run(p.query)
+		// An exception is an error of the query. The client is told, and the connection stays open.
 		if failure, ok := errors.AsType[*exception](err); ok {
 			c.encodeException(failure)
 		} else if err != nil {
 			return err
 		}
-	default: // Something that belonged to a query that has failed.
+	default: // Ignore rows or a cancellation that arrive after their query has ended.
 	}
 	return c.flush()
 }
@@ -195,7 +200,8 @@ func (c *conn) flush() error {
 	return err
 }
 
-// configure applies the settings of a query to the session, and resets those that only the previous query had.
+// configure applies the settings of a query to the session, and resets those that only the previous query had. The values are SQL literals.
+// Names that begin with "param_" are query parameters, which are not reset.
 func (c *conn) configure(settings map[string]string) error {
 	delete(settings, "log_comment") // It holds c.tag, which the client must not change.
 	var changes []string
@@ -210,7 +216,8 @@ func (c *conn) configure(settings map[string]string) error {
 		}
 	}
 	sql := "SET " + strings.Join(changes, ", ")
-	if err := c.server.checkStatement(sql); err != nil { // The client quotes the values of parameters itself, so they may contain SQL.
+	// The client quotes the values of parameters itself, so they may contain SQL. Check them for forbidden clauses, like any statement.
+	if err := c.server.checkStatement(sql); err != nil {
 		return err
 	}
 	c.settings = settings

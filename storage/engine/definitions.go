@@ -11,13 +11,14 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// The engine keeps the definition of each database and table in a small .sql file, which a full disk can destroy. This file prevents that,
-// and explains it if it has happened.
+// The engine (the embedded ClickHouse) keeps the definition of each database and table in a small .sql file, which a full disk can destroy.
+// This file prevents that, and explains it if it has happened.
 
 var (
-	// definingStatement matches what writes a small file beside the parts: a definition, a mutation, or the counter of snapshots.
+	// definingStatement matches, after any comments, the statements that write such a small file: a definition, a pending change of rows (a
+	// mutation), or the counter of snapshots.
 	definingStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*(?:CREATE|REPLACE|ATTACH|ALTER|DELETE|UPDATE)\b`)
-	// freeingClause matches the forms of ALTER that write no such file, and free space.
+	// freeingClause matches the forms of ALTER that write no such file, and free space. They must remain possible on a full disk.
 	freeingClause = regexp.MustCompile(`(?i)\s(?:DROP\s+(?:DETACHED|PARTITION|PART)|UNFREEZE)\s`)
 )
 
@@ -27,7 +28,8 @@ func (s *Server) checkDiskSpace(sql string) error {
 	if !definingStatement.MatchString(sql) || freeingClause.MatchString(sql) {
 		return nil
 	}
-	// Unlike the free space of the file system, a write also shows quotas and the blocks that are reserved for root.
+	// Try to write a file. Asking the file system for its free space would miss quotas and the blocks that are reserved for root. Errors
+	// other than a lack of space are left to the statement itself.
 	file, err := os.CreateTemp(s.config.Directory, "write-test-")
 	if err == nil {
 		_, err = file.Write(make([]byte, 256<<10))

@@ -9,6 +9,9 @@ import (
 	"os"
 )
 
+// The engine, which is ClickHouse as a shared library, exists only for Linux and macOS. These stubs let the package compile on other
+// systems, where opening a server fails with errUnsupported.
+
 var errUnsupported = fmt.Errorf("%w: it runs only on Linux and macOS: %s", ErrNoLibrary, useOwnServer)
 
 type engine struct{}

@@ -19,6 +19,9 @@ import (
 	"github.com/ebitengine/purego"
 )
 
+// This file calls the C functions of libchdb without cgo, through purego. Calls that can run SQL go through sandbox.do, which runs them on
+// dedicated threads. On Linux, the kernel confines those threads to the data directory.
+
 //go:embed config.xml
 var configTemplate string
 
@@ -30,10 +33,10 @@ var started atomic.Bool
 // and a process can have only one.
 type engine struct {
 	library
-	sandbox   *sandbox // for every call that may run SQL or start a thread
-	config    *os.File
-	arguments []string
-	stop      func()     // ends preferQueries
+	sandbox   *sandbox   // for every call that may run SQL or start a thread
+	config    *os.File   // ClickHouse's XML configuration
+	arguments []string   // the command line with which each session is opened
+	stop      func()     // ends the goroutine that lowers the priority of background merges
 	mu        sync.Mutex // held while a session is opened or closed
 }
 
@@ -103,12 +106,13 @@ func openEngine(path string, config Config) (*engine, error) {
 	return e, nil
 }
 
-// limitThreadCaches configures jemalloc, which reads its options when the library is loaded. By default, each of the engine's dozens
-// of threads keeps the blocks of up to 32 KiB that it has freed, also while it is idle. That doubles the memory of an engine that
-// has been busy, and saves no CPU time that can be measured. Options that the user has set come later, and so win.
+// limitThreadCaches configures jemalloc, the engine's memory allocator, which reads its options when the library is loaded. By default,
+// each of the engine's dozens of threads keeps the blocks of up to 32 KiB that it has freed, also while it is idle. That doubles the memory
+// of an engine that has been busy, and saves no CPU time that can be measured. Options that the user has set come later, and so win.
 //
-// Under a small memory limit, such as the chart's, the engine returns every free page to the kernel at once. The caches are then all
-// that keeps it from faulting those pages in again. Small ones cause six times as many faults, and cost a quarter more CPU time.
+// Under a small memory limit, such as that of Tidemark's Helm chart, the caches are left as they are. There, the engine returns every free
+// page to the kernel at once, and only the caches keep it from faulting those pages in again. Small caches would cause six times as many
+// page faults, and cost a quarter more CPU time.
 func limitThreadCaches() error {
 	const name, smallLimit = "JE_MALLOC_CONF", 4 << 30
 	if limit, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)(); err == nil && limit <= smallLimit {
@@ -117,6 +121,8 @@ func limitThreadCaches() error {
 	return os.Setenv(name, strings.TrimSuffix("tcache_max:1024,"+os.Getenv(name), ","))
 }
 
+// writeConfig fills in config.xml. The file also defines the users, for which it needs its own path (Self). A query gets half of the cores,
+// so that an urgent one does not wait behind a large one.
 func writeConfig(file *os.File, config Config) error {
 	return template.Must(template.New("").Parse(configTemplate)).Execute(file, struct {
 		Config
@@ -125,19 +131,20 @@ func writeConfig(file *os.File, config Config) error {
 	}{config, file.Name(), max(1, runtime.GOMAXPROCS(0)/2)})
 }
 
-// close must follow the end of all sessions.
+// close releases the engine's resources. All sessions must have been closed.
 func (e *engine) close() {
 	e.stop()
 	e.sandbox.close()
 	e.config.Close()
 }
 
+// unconfined returns an error that says what SQL can reach because the system lacks a feature of the sandbox, or nil if it lacks none.
 func (e *engine) unconfined() error { return e.sandbox.missing }
 
 // session has a current database, settings and temporary tables of its own. It runs one statement at a time.
 type session struct {
 	engine     *engine
-	connection unsafe.Pointer
+	connection unsafe.Pointer // points to the handle: closing takes this pointer, and queries take the handle itself
 }
 
 func (e *engine) session() (*session, error) {
@@ -147,7 +154,8 @@ func (e *engine) session() (*session, error) {
 	for i, argument := range e.arguments {
 		argv[i] = unsafe.StringData(argument + "\x00")
 	}
-	// libchdb takes over signals that Go turns into panics.
+	// When it connects, libchdb installs handlers for signals such as SIGSEGV, which Go needs for its panics. Ask it not to. Some builds
+	// cannot be asked, so also put Go's handlers back afterwards.
 	restoreHandlers := e.saveSignalHandlers()
 	if e.setSignalHandlers != nil {
 		e.setSignalHandlers(0)
@@ -198,6 +206,7 @@ func (s *session) run(sql string, yield func(part)) error {
 	return s.engine.sandbox.do(func() error { return s.runConfined(sql, yield) })
 }
 
+// runConfined is the part of run that has to be on a thread of the sandbox. A part without rows ends a stream.
 func (s *session) runConfined(sql string, yield func(part)) error {
 	const format = "Native"
 	connection := *(*unsafe.Pointer)(s.connection)
@@ -242,8 +251,8 @@ func (e *engine) part(result unsafe.Pointer) part {
 	}
 }
 
-// work runs the sandbox's tasks on the current thread. It never returns, because the process crashes when a Go thread ends after it has
-// called the library.
+// work runs the tasks that sandbox.do sends to idle threads, on the current thread. It never returns, because the process crashes when a Go
+// thread ends after it has called the library.
 func (s *sandbox) work() {
 	for task := range s.idle {
 		task()

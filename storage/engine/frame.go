@@ -10,16 +10,18 @@ import (
 	"github.com/pierrec/lz4/v4"
 )
 
+// zstdDecoder is shared by all connections. Its option keeps DecodeAll from writing more than the capacity of the given buffer.
 var zstdDecoder = sync.OnceValues(func() (*zstd.Decoder, error) {
 	return zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true))
 })
 
-// frameReader decompresses the blocks of rows that a client sends. Compressed data comes in frames, each with a checksum and a header.
-// Unlike ch-go's reader, frameReader counts its memory against the server's limit, and stops a frame at its declared size.
+// frameReader decompresses the blocks of rows that a client sends. Compressed data comes in frames, each with a checksum and a header. The
+// library ch-go has such a reader too, but a client could make that one use any amount of memory. frameReader counts its memory against the
+// server's limit, and does not decompress a frame beyond its declared size.
 type frameReader struct {
-	in     reader
-	buffer []byte
-	unread []byte
+	in     reader // reads from the connection; in.data has the bytes of the current frame, and in.err the first error
+	buffer []byte // reused for the decompressed data
+	unread []byte // the decompressed data that Read has not returned yet
 }
 
 func (f *frameReader) Read(p []byte) (n int, err error) {
@@ -33,9 +35,10 @@ func (f *frameReader) Read(p []byte) (n int, err error) {
 	return n, nil
 }
 
+// next reads one frame, and returns its decompressed data. The data is valid until the next call.
 func (f *frameReader) next() ([]byte, error) {
 	const (
-		checksumBytes, headerBytes        = 16, 9 // the header has the method, the compressed size and the original size
+		checksumBytes, headerBytes        = 16, 9 // the header: the method (1 byte), the compressed and the original size (4 each)
 		methodNone, methodLZ4, methodZSTD = 0x02, 0x82, 0x90
 	)
 	r := &f.in
@@ -49,11 +52,11 @@ func (f *frameReader) next() ([]byte, error) {
 	if size > r.limit {
 		return nil, tooLarge(r.limit)
 	}
-	data := r.take(int(binary.LittleEndian.Uint32(header[1:])) - headerBytes)
+	data := r.take(int(binary.LittleEndian.Uint32(header[1:])) - headerBytes) // The compressed size includes the header.
 	if r.err != nil {
 		return nil, r.err
 	}
-	if city.CH128(r.data[checksumBytes:]) != checksum {
+	if city.CH128(r.data[checksumBytes:]) != checksum { // The checksum covers the header and the data.
 		return nil, fmt.Errorf("%w: wrong checksum", errMalformed)
 	}
 	var err error

@@ -18,6 +18,8 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/libchdb"
 )
 
+// The engine is ClickHouse as a shared library, libchdb.so, which its makers publish as an npm package. This file finds it on disk.
+
 var errNotDownloaded = fmt.Errorf(`%w: run "make engine" in the checkout, or set CHDB_LIB_PATH to the path of libchdb.so`, ErrNoLibrary)
 
 // Install downloads the engine into the user's cache, unless [Library] finds it.
@@ -39,10 +41,12 @@ func Install(ctx context.Context, logger *slog.Logger) error {
 	return nil
 }
 
+// alternatives ends the errors about a failed download.
 const alternatives = "Or set CHDB_LIB_PATH to a copy of libchdb.so, or " + useOwnServer + "."
 
-// Library returns the path of the engine. That is the first of CHDB_LIB_PATH, the file beside the program, the one that "make
-// engine" has put in the program's checkout, and the one in the user's cache. The working directory plays no part.
+// Library returns the path of the engine. That is the first of CHDB_LIB_PATH, the file beside the program, the one that "make engine" has
+// put in the program's checkout, and the one in the user's cache. The working directory is not searched, because loading a library runs its
+// code.
 func Library() (string, error) {
 	if path := os.Getenv("CHDB_LIB_PATH"); path != "" {
 		if _, err := os.Stat(path); err != nil {
@@ -65,7 +69,10 @@ func Library() (string, error) {
 	if path := filepath.Join(directory, libchdb.File); exists(path) {
 		return checkOwners(path, directory, program)
 	}
-	_, source, _, _ := runtime.Caller(0) // relative after go build -trimpath
+	// Look for a checkout of Tidemark's repository. The program may be at its top, or one level below, as in bin/. With "go run" or
+	// "go test" it is elsewhere, and the path of this source file leads to the checkout. After go build -trimpath, that path is relative
+	// and is skipped.
+	_, source, _, _ := runtime.Caller(0)
 	for _, checkout := range []string{directory, filepath.Dir(directory), filepath.Join(source, "../../..")} {
 		if !filepath.IsAbs(checkout) || !exists(filepath.Join(checkout, "storage/engine")) {
 			continue
@@ -83,6 +90,7 @@ func Library() (string, error) {
 // hostPackage returns the engine's package, or the reason why none runs on this system.
 func hostPackage() (libchdb.Package, error) {
 	engine, err := libchdb.For(libchdb.Host)
+	// Only glibc has this symbol.
 	if _, missing := purego.Dlsym(purego.RTLD_DEFAULT, "gnu_get_libc_version"); missing != nil && runtime.GOOS == "linux" {
 		err = errors.New("it needs glibc, but this system has another C library, such as Alpine's musl")
 	}
@@ -101,8 +109,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// checkOwners refuses a path if a part below top belongs to anyone but root, this user or the program's owner. Another user
-// could have put a library in a shared directory such as /tmp.
+// checkOwners returns the absolute path of a library. It fails if the file, or one of its parent directories below the directory top,
+// belongs to anyone but root, this user or the program's owner. Another user could have put a library in a shared directory such as /tmp.
 func checkOwners(path, top, program string) (string, error) {
 	trusted := []uint32{0, uint32(os.Geteuid())}
 	var stat syscall.Stat_t

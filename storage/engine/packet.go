@@ -10,6 +10,10 @@ import (
 )
 
 // This file decodes the packets that a client sends in ClickHouse's native TCP protocol.
+//
+// Rows travel in blocks, which are converted here to the format that the engine (the embedded ClickHouse) reads. The decoding uses reader,
+// whose methods number, text and take read an integer, a string and raw bytes. A reader keeps its first error in r.err and then returns
+// zero values, so errors are checked only at the end. A call whose result is not used skips a field.
 
 // protocolRevision is the version of the protocol that the server speaks. Both of ClickHouse's Go clients use it, and newer clients can
 // fall back to it.
@@ -23,25 +27,25 @@ type packet struct {
 	code  proto.ClientCode
 	query query
 	rows  int    // of the block
-	block []byte // rows in the engine's format, or the answer from tablesStatus; nil for the empty block that ends an INSERT
+	block []byte // the rows, or the encoded answer to a request for the tables' status; nil for the block that ends an INSERT
 	err   error  // why no more packets come
 }
 
 // query is a statement with what belongs to it.
 type query struct {
 	text       string
-	settings   map[string]string // literals of SQL; a parameter is a setting whose name begins with "param_"
+	settings   map[string]string // the values are SQL literals; a query parameter is a setting whose name begins with "param_"
 	compressed bool              // whether blocks are compressed, in both directions
 }
 
 // packetReader reads the packets of a client.
 type packetReader struct {
 	buffered   *bufio.Reader
-	memory     *memory
-	compressed *frameReader
-	blocks     io.Reader // buffered or compressed, as the latest query demands
-	latest     []byte    // the buffer of the latest block, which may still be in use
-	free       []byte    // the buffer of the block before, which can be reused
+	memory     *memory      // counts the buffers against a limit for all connections
+	compressed *frameReader // decompresses what it reads from buffered
+	blocks     io.Reader    // buffered or compressed, as the latest query demands
+	latest     []byte       // the buffer of the latest block, which may still be in use
+	free       []byte       // the buffer of the block before, which can be reused
 }
 
 func newPacketReader(client io.Reader, memory *memory) *packetReader {
@@ -55,7 +59,8 @@ func (p *packetReader) reader(limit int) reader {
 	return reader{more: p.buffered, limit: limit, memory: p.memory}
 }
 
-// dropBuffers makes sure that an idle connection holds no memory.
+// dropBuffers makes sure that an idle connection holds no memory. It keeps only a weak pointer to a large buffer, so that the next INSERT
+// can reuse the buffer if the garbage collector has not run.
 func (p *packetReader) dropBuffers() {
 	if last := p.free; cap(last) > smallBuffer {
 		p.memory.spare = weak.Make(&last)
@@ -65,6 +70,7 @@ func (p *packetReader) dropBuffers() {
 	p.memory.release()
 }
 
+// hello reads the first packet of a client, with its version and its login.
 func (p *packetReader) hello() (proto.ClientHello, error) {
 	r := p.reader(maxHelloBytes)
 	if code := r.number(); code != int(proto.ClientCodeHello) && r.err == nil {
@@ -75,7 +81,7 @@ func (p *packetReader) hello() (proto.ClientHello, error) {
 	return hello, r.err
 }
 
-// addendum reads what follows the server's hello.
+// addendum reads the last message of the handshake, which the client sends after the server's hello.
 func (p *packetReader) addendum() error {
 	r := p.reader(maxHelloBytes)
 	r.text() // quota key
@@ -103,7 +109,7 @@ func (p *packetReader) read() packet {
 		}
 	case proto.ClientTablesStatusRequest:
 		next.block = r.tablesStatus()
-	case clientScalar: // such as _shard_num, which the engine cannot be given
+	case clientScalar: // Read and drop it, because there is no way to pass a scalar such as _shard_num to the engine.
 		r.text()
 		_, _, r.err = p.block(r.err)
 	case proto.ClientCodeData:
@@ -121,7 +127,8 @@ func (p *packetReader) read() packet {
 	return next
 }
 
-// tablesStatus answers another server, which asks before a distributed query whether the tables lag behind.
+// tablesStatus reads a request from another ClickHouse server, which asks before a distributed query whether the tables lag behind. It
+// returns the encoded answer.
 func (r *reader) tablesStatus() []byte {
 	var answer proto.Buffer
 	proto.ServerCodeTablesStatus.Encode(&answer)
@@ -138,13 +145,16 @@ func (r *reader) tablesStatus() []byte {
 // block reads a block of rows, and returns their number and the block in the engine's format. err is the packet's error so far.
 func (p *packetReader) block(err error) (int, []byte, error) {
 	r := reader{more: p.blocks, err: err, data: p.free[:0], limit: maxBlockBytes, memory: p.memory}
-	for field := r.number(); field != 0; field = r.number() { // how a distributed query has grouped the rows
+	// A block begins with numbered fields, which say how a distributed query has grouped the rows. Field 1 has 1 byte, field 2 has 4, and
+	// the number 0 ends the list. The engine's format lacks them, so they are skipped and removed from r.data.
+	for field := r.number(); field != 0; field = r.number() {
 		r.take(map[int]int{1: 1, 2: 4}[field])
 	}
 	r.data, r.pos = r.data[:0], 0
-	columns, rows := r.block(true)
+	columns, rows := r.block(true) // true: the block comes from a client
+	// Two buffers take turns, because another goroutine passes one block to the engine while the next is read.
 	p.free, p.latest = p.latest, r.data
-	if len(columns) == 0 {
+	if len(columns) == 0 { // A block without columns ends the rows.
 		p.dropBuffers()
 		return 0, nil, r.err
 	}
@@ -187,18 +197,20 @@ func (r *reader) client() {
 		r.number() // patch version
 	}
 	if traced := r.byte() != 0; traced {
-		r.take(16 + 8)
-		r.text()
-		r.take(1)
+		r.take(16 + 8) // OpenTelemetry's trace ID and span ID
+		r.text()       // trace state
+		r.take(1)      // trace flags
 	}
 	for range 3 { // parallel replicas
 		r.number()
 	}
 }
 
+// settings reads a list of settings, which ends with an empty name. It adds them to the map as SQL literals, with the prefix before each
+// name.
 func (r *reader) settings(prefix string, settings map[string]string) {
 	for name := r.text(); name != "" && r.err == nil; name = r.text() {
-		const custom = 2
+		const custom = 2 // the flag of a setting whose value the client has already quoted
 		quoted := r.number()&custom != 0
 		value := r.text()
 		if !quoted {

@@ -17,14 +17,19 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// This file runs a client's query in the engine. It streams the result of a SELECT to the client, and the rows of an INSERT to the engine.
+// This file runs a client's query in the engine, which is ClickHouse as a library in this process. It streams the result of a SELECT to the
+// client, and the rows of an INSERT to the engine.
+//
+// Rows travel in blocks. A block begins with its numbers of columns and rows, and then has the name, type and values of each column. A
+// header is a block without rows, which tells the client the columns. Small packets are collected in c.out and sent later.
 
 // progressInterval is how often a client gets a progress packet while its query returns no rows.
 const progressInterval = 200 * time.Millisecond
 
 // For a SELECT without rows, the engine returns no names and types of columns, and asking for them costs as much as the query. A client
-// that does not need them ends its SELECT with one of these comments. With rowsOnly it gets a dummy column, because clickhouse-go treats a
-// result without columns as an error. With rowsOrNothing it gets no column, because ch-go treats a wrong column as an error.
+// that does not need them ends its SELECT with one of these comments. With rowsOnly it gets a dummy column, because the client library
+// clickhouse-go treats a result without columns as an error. With rowsOrNothing it gets no column, because ch-go treats a wrong column as
+// an error.
 const (
 	rowsOnly      = "-- rows only"
 	rowsOrNothing = "-- rows or nothing"
@@ -36,7 +41,8 @@ var (
 	// insertStatement matches an INSERT whose rows the client sends: its table, columns and settings.
 	insertStatement = regexp.MustCompile(`(?is)^(?:\s|--[^\n]*\n|/\*.*?\*/)*INSERT\s+INTO\s+(?:TABLE\s+)?` +
 		"((?:[\\w.]|`[^`]+`|\"[^\"]+\")+)" + `\s*(?:\(((?:[^()]|\([^()]*\))*)\))?\s*(SETTINGS\s.*?)?\s*(?:VALUES|FORMAT\s+\w+)\s*;?\s*$`)
-	// bareDateTime matches a DateTime without a time zone, and what follows it. The engine's format leaves all of them out.
+	// bareDateTime matches a DateTime without a time zone, and what follows it. The engine's output drops the time zone of each DateTime,
+	// so sendBlocks tells the client that it is UTC.
 	bareDateTime  = regexp.MustCompile(`\bDateTime([,)]|$)`)
 	dropStatement = regexp.MustCompile(`(?i)^\s*(?:DROP|DETACH|TRUNCATE)\s`)
 	formatClause  = regexp.MustCompile(`(?i)\sFORMAT\s+\w+\s*;?\s*$`)
@@ -60,7 +66,8 @@ func trimStatement(sql string) string {
 
 // run runs a query and sends its result.
 func (c *conn) run(q query) error {
-	// An empty block ends the external tables, of which there are none.
+	// After a query, a client sends any temporary tables for it, and then an empty block. Such tables are not supported, so the next packet
+	// is that empty block.
 	if p := <-c.packets; p.err != nil {
 		return p.err
 	}
@@ -82,16 +89,16 @@ func (c *conn) run(q query) error {
 		if err := c.server.checkDiskSpace(sql); err != nil {
 			return err
 		}
-		defer c.server.changes.Add(1)
+		defer c.server.changes.Add(1) // It may alter a table, so all connections have to drop the headers that they have cached.
 	}
 	sent, err := c.relay(nil, func(yield func(part)) error { return c.session.run(sql, yield) })
 	if err != nil {
 		return err
 	}
-	if sent.Blocks == 0 {
+	if sent.Blocks == 0 { // The result is empty, but the client still expects a header.
 		header := []byte{0, 0} // no columns, no rows
 		if isSelect && strings.HasSuffix(sql, rowsOnly) {
-			header = []byte("\x01\x00\x01_\x05UInt8") // one column, no rows
+			header = []byte("\x01\x00\x01_\x05UInt8") // 1 column and 0 rows; the column has the name "_" and the type UInt8
 		} else if isSelect && !strings.HasSuffix(sql, rowsOrNothing) {
 			if header, err = c.header(strings.TrimRight(sql, "; \n")); err != nil {
 				return err
@@ -118,13 +125,13 @@ func (c *conn) insert(table, columns, settings string) error {
 	if err := c.sendBlocks(header); err != nil {
 		return err
 	}
-	out, in, err := os.Pipe()
+	readEnd, writeEnd, err := os.Pipe()
 	if err != nil {
 		return err
 	}
-	enlarge(out)
-	sql := fmt.Sprintf("INSERT INTO %s %s FROM INFILE '/dev/fd/%d' %s FORMAT Native", table, columns, out.Fd(), settings)
-	if _, err = c.relay(in, func(func(part)) error { return errors.Join(c.execute(sql), out.Close()) }); err != nil {
+	enlarge(readEnd) // a larger buffer for the pipe
+	sql := fmt.Sprintf("INSERT INTO %s %s FROM INFILE '/dev/fd/%d' %s FORMAT Native", table, columns, readEnd.Fd(), settings)
+	if _, err = c.relay(writeEnd, func(func(part)) error { return errors.Join(c.execute(sql), readEnd.Close()) }); err != nil {
 		return err
 	}
 	proto.ServerCodeEndOfStream.Encode(&c.out)
@@ -142,10 +149,11 @@ func (c *conn) insertHeader(table, columns string) ([]byte, error) {
 		return header, nil
 	}
 	header, err := c.header(sql)
-	if denied, ok := errors.AsType[*exception](err); ok && denied.Code == proto.ErrAccessDenied && columns != "" { // the user may only insert
+	// A user who may insert but not select cannot describe that SELECT. Describe the table instead, and pick the named columns.
+	if denied, ok := errors.AsType[*exception](err); ok && denied.Code == proto.ErrAccessDenied && columns != "" {
 		header, err = c.describe(table, strings.FieldsFunc(columns, func(r rune) bool { return strings.ContainsRune(", `\"", r) }))
 	}
-	if err == nil && columns != "" { // what * stands for also depends on settings
+	if err == nil && columns != "" { // Do not cache "*", because the columns that it stands for also depend on settings.
 		c.headers[sql] = header
 	}
 	return header, err
@@ -153,6 +161,10 @@ func (c *conn) insertHeader(table, columns string) ([]byte, error) {
 
 // relay calls run to execute a query in the engine, and sends the result to the client part by part. For an INSERT, it writes the client's
 // blocks to rows, which is nil for other queries. It cancels the query if the client asks for that or disconnects.
+//
+// The loop runs until the engine has finished and the client has sent all its rows. parts and rows are set to nil when each has ended. Once
+// there is a reason to stop, further parts are dropped. The query is then cancelled again in every round, because it may not have started
+// at the first attempt.
 func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sent proto.Profile, err error) {
 	parts := make(chan part)
 	go func() {
@@ -178,11 +190,11 @@ func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sen
 			p.free()
 		case p := <-packets:
 			if p.err != nil {
-				packets = nil
+				packets = nil // No more packets come.
 			}
 			if err := c.receive(p, rows); err != nil {
 				stop = err
-			} else if p.block == nil {
+			} else if p.block == nil { // The client has sent the last rows of its INSERT.
 				rows.Close()
 				rows = nil
 			}
@@ -203,7 +215,7 @@ func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sen
 		c.server.cancel(c.tag)
 	}
 	if errors.Is(stop, errCancelled) {
-		return sent, nil
+		return sent, nil // The client has asked for this, so it is no error.
 	}
 	return sent, cmp.Or(stop, err)
 }
@@ -219,7 +231,7 @@ func (c *conn) receive(p packet, rows io.Writer) error {
 	case p.code != proto.ClientCodeData || rows == nil:
 		return fmt.Errorf("%w: number %d during a query", errMalformed, p.code)
 	case p.rows > 0:
-		_, _ = rows.Write(p.block) // If the engine has failed, so does this, and run returns the reason.
+		_, _ = rows.Write(p.block) // This write fails only if the INSERT has failed, whose own error relay returns.
 		c.encodeProgress(proto.Progress{WroteRows: uint64(p.rows), WroteBytes: uint64(len(p.block))})
 	}
 	return nil
@@ -233,7 +245,7 @@ func (c *conn) encodeProgress(p proto.Progress) {
 // header returns a block that has the columns of a SELECT and no rows.
 func (c *conn) header(sql string) ([]byte, error) { return c.describe("("+sql+"\n)", nil) }
 
-// describe is header for a table or a subquery. If there are names, it has only those columns.
+// describe returns the header of a table or a subquery. If names are given, the header has only those columns, in that order.
 func (c *conn) describe(table string, names []string) ([]byte, error) {
 	list, err := c.session.query("DESCRIBE TABLE "+table, "JSONCompactEachRow")
 	if err != nil {
@@ -260,13 +272,14 @@ func (c *conn) describe(table string, names []string) ([]byte, error) {
 	return header.Buf, nil
 }
 
-// sendBlocks sends the pending packets in c.out, and then blocks that are in the engine's format. It adds what the protocol needs to each
-// column, without copying the values.
+// sendBlocks sends the pending packets in c.out, and then blocks that are in the engine's format. The protocol needs a few fields before
+// each block, and one more byte after the type of each column. To add them without copying the values, a block is sent as a list of slices:
+// pieces of data alternate with the rewritten types.
 func (c *conn) sendBlocks(data []byte) error {
 	r := reader{data: data}
 	for r.pos < len(data) {
-		begin := r.pos
-		columns, _ := r.block(false)
+		begin := r.pos               // the first byte of data that is not in block yet
+		columns, _ := r.block(false) // false: the block does not come from a client
 		if r.err != nil {
 			return newException(proto.ErrNotImplemented, r.err.Error())
 		}

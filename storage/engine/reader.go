@@ -5,18 +5,19 @@ import (
 	"io"
 )
 
-// reader decodes the basic types of ClickHouse's protocol, from a client's connection or from a block of the engine. It keeps all bytes
-// that it has read. It also keeps its first error, after which its methods return zero values.
+// reader decodes the basic types of ClickHouse's protocol, from a client's connection or from a result of the embedded ClickHouse. It keeps
+// all bytes that it has read in data, so that a caller can pass on a block of rows after walking through it. It also keeps its first error,
+// after which its methods return zero values.
 //
-// ch-go's decoders are not used, because they allocate whatever length a client claims.
+// The decoders of the library ch-go are not used, because they allocate whatever length a client claims.
 type reader struct {
 	data []byte
 	pos  int       // the offset of the next byte in data
 	more io.Reader // the source of further bytes; nil if data has all
 	err  error
 
-	limit  int // of len(data), if more is set
-	memory *memory
+	limit  int     // the largest allowed len(data), if more is set
+	memory *memory // allocates data, and counts it against a limit for all connections
 }
 
 // growStep is how many bytes are read at a time. It limits how much is allocated for bytes that a client has only announced.
@@ -68,7 +69,8 @@ func (r *reader) byte() byte {
 	return 0
 }
 
-// number returns an integer of variable length.
+// number reads a varint: each byte has 7 bits of the number, the lowest first, and its high bit says that another byte follows. A number of
+// one byte that is already in data takes a fast path.
 func (r *reader) number() int {
 	if r.pos < len(r.data) && r.data[r.pos] < 0x80 && r.err == nil {
 		r.pos++
@@ -90,4 +92,5 @@ func (r *reader) longNumber() int {
 	return 0
 }
 
+// text reads a string, which is its length followed by its bytes.
 func (r *reader) text() string { return string(r.take(r.number())) }

@@ -16,6 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// This file confines the engine, which is ClickHouse as a library in this process, so that a client's SQL cannot reach other files,
+// programs or hosts. It uses two features of Linux that apply to single threads: Landlock restricts access to files, and seccomp forbids
+// system calls.
+
 // systemFiles are what the engine may read outside its directory: its CPU and memory limits, the time zone and random numbers.
 var systemFiles = []string{
 	"/sys/fs/cgroup", "/sys/devices/system/cpu", "/proc/cpuinfo", "/proc/meminfo", "/proc/self/cgroup", "/proc/self/statm",
@@ -30,22 +34,24 @@ var threadFiles = []string{"/proc/thread-self/schedstat", "/proc/thread-self/sta
 // sandbox runs functions on threads that the kernel confines: Landlock to one directory, seccomp to no sockets and no programs.
 // Threads that the engine starts inherit both. The rest of the process is not affected, because Go never clones a locked thread.
 //
-// Grants alone are not enough. The embedded engine ignores user_files_path and remote_url_allow_hosts, needs no grant for
-// file(), hasColumnInTable() or disk(), and evaluates SQL in computed strings, which no check of a statement can see.
+// ClickHouse's own access control (grants) is not enough. The embedded engine ignores user_files_path and remote_url_allow_hosts, needs no
+// grant for file(), hasColumnInTable() or disk(), and evaluates SQL in computed strings, which no check of a statement can see.
 //
 // Under Landlock, SQL can still tell whether a path exists, and open pipes that the process holds, such as a piped standard input.
 type sandbox struct {
 	ruleset int               // Landlock's; -1 if the kernel lacks it
 	filter  []unix.SockFilter // seccomp's; nil if the kernel lacks it
 	missing error             // what the kernel lacks
-	idle    chan func()
+	idle    chan func()       // unbuffered; each confined thread without a task waits on it
 
 	mu    sync.Mutex
-	files []int // kept open, as a rule for a file in /proc lapses when the kernel forgets the file
+	files []int // the files with a rule; they stay open, because a rule for a file in /proc ends when the kernel forgets the file
 }
 
 func newSandbox(config Config) (*sandbox, error) {
 	s := &sandbox{ruleset: -1, idle: make(chan func())}
+	// io_uring is denied because it could open sockets without seccomp seeing it. Sockets are allowed only for the shards of a test, which
+	// have to connect to each other.
 	denied := []uint32{unix.SYS_EXECVE, unix.SYS_EXECVEAT, unix.SYS_IO_URING_SETUP}
 	if len(config.Shards) == 0 {
 		denied = append(denied, unix.SYS_SOCKET)
@@ -71,6 +77,7 @@ func newSandbox(config Config) (*sandbox, error) {
 func denyCalls(calls []uint32) []unix.SockFilter {
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // load the call's number
 	for _, call := range calls {
+		// If the number is this call, return EACCES. Otherwise jump over that instruction (Jf: 1), to the next comparison.
 		filter = append(filter,
 			unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ, K: call, Jf: 1},
 			unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EACCES)})
@@ -79,7 +86,9 @@ func denyCalls(calls []uint32) []unix.SockFilter {
 }
 
 func (s *sandbox) createRuleset(directory string, version uintptr) error {
-	all := unix.LandlockRulesetAttr{Handled_access_fs: unix.LANDLOCK_ACCESS_FS_REFER<<1 - 1} // every right of version 2
+	// Landlock denies the rights that a ruleset handles, except where a rule allows them. REFER is the highest bit of version 2, so this
+	// mask has all its rights.
+	all := unix.LandlockRulesetAttr{Handled_access_fs: unix.LANDLOCK_ACCESS_FS_REFER<<1 - 1}
 	if version >= 3 {
 		all.Handled_access_fs |= unix.LANDLOCK_ACCESS_FS_TRUNCATE
 	}
@@ -104,6 +113,7 @@ func (s *sandbox) createRuleset(directory string, version uintptr) error {
 func loadedCode() ([]string, error) {
 	maps, err := os.ReadFile("/proc/self/maps")
 	paths := []string{"/usr/lib/debug"}
+	// Capture the path of each file that is mapped as executable.
 	for _, match := range regexp.MustCompile(`(?m)^\S+ r.x[^/\n]*(/.*)`).FindAllStringSubmatch(string(maps), -1) {
 		path := match[1]
 		paths = append(paths, path, path+".debug", strings.TrimSuffix(path, filepath.Ext(path))+".debug")
@@ -111,6 +121,7 @@ func loadedCode() ([]string, error) {
 	return paths, err
 }
 
+// allow adds a Landlock rule that permits the access to a file, or to everything below a directory.
 func (s *sandbox) allow(path string, access uint64) error {
 	file, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -137,7 +148,8 @@ func (s *sandbox) do(call func() error) error {
 		go func() {
 			runtime.LockOSThread() // no other goroutine may ever run on a confined thread
 			if unix.Gettid() == unix.Getpid() {
-				// On the main thread, the engine would need /proc/self/maps to find its stack.
+				// This goroutine has landed on the main thread. There the engine would need /proc/self/maps to find its stack, which the
+				// sandbox forbids. Try again while holding this thread, so that the next goroutine gets another one.
 				done <- s.do(call)
 				runtime.UnlockOSThread()
 				return
@@ -147,13 +159,14 @@ func (s *sandbox) do(call func() error) error {
 				return
 			}
 			task()
-			s.work()
+			s.work() // Keep the thread for later tasks. This never returns.
 		}()
 	}
 	return <-done
 }
 
 func (s *sandbox) confineThread() error {
+	// The kernel requires this before an unprivileged thread may use Landlock or seccomp.
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return err
 	}
@@ -174,7 +187,7 @@ func (s *sandbox) confineThread() error {
 	return nil
 }
 
-// close must follow the last call.
+// close closes the ruleset and the files of its rules. No call of do may follow.
 func (s *sandbox) close() {
 	for _, file := range s.files {
 		_ = unix.Close(file)

@@ -1,4 +1,4 @@
-// Package engine is the embedded ClickHouse: the real engine, in this process, behind the real protocol.
+// Package engine runs ClickHouse inside this process, and serves it to clients as an ordinary ClickHouse server would.
 //
 // The engine is chDB, a library made of ClickHouse's own sources. The server speaks ClickHouse's native TCP protocol, so
 // every client that does can use it. Rows of a SELECT are sent as the engine makes them, rows of an INSERT are given to it as
@@ -6,9 +6,9 @@
 //
 // SQL is confined to the data directory, by the grants in config.xml and, on Linux, by the kernel.
 //
-// It has one user. Values of type DateTime come in UTC, whatever zone their column has. An asynchronous INSERT is done
-// at once. Left out are HTTP, external tables and scalars, server logs, and columns of types JSON, Dynamic, Variant and AggregateFunction.
-// For TLS, give [Server.Serve] a listener that speaks it.
+// The server has one user. Values of type DateTime come in UTC, whatever zone their column has. An asynchronous INSERT is done at once.
+// Left out are HTTP, external tables and scalars, server logs, and columns of types JSON, Dynamic, Variant and AggregateFunction. For TLS,
+// give [Server.Serve] a listener that speaks it.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package engine
@@ -40,7 +40,8 @@ type Config struct {
 	Password  func() (string, error) // called for each login; by default the password is empty
 
 	Shards []netip.AddrPort // for tests: defines the cluster "shards", and allows connections to any host
-	// Grants, for tests, replace those of the user. There is then a second one, "owner", who may be the definer of views.
+	// Grants, for tests, replace the SQL privileges of the user. A second user, "owner", is then added, with whose privileges materialized
+	// views can run.
 	Grants []string
 	// Deduplicate, for tests, makes tables drop repeated inserts, as replicated ones do.
 	Deduplicate bool
@@ -55,17 +56,17 @@ type Server struct {
 	hello        proto.ServerHello
 	temporaryDir string // the directory to remove at the end, if Config.Directory was empty
 
-	admin            *session // cancels queries, and keeps the engine alive when no client is there
+	admin            *session // the server's own session; it cancels queries, and keeps the engine alive without clients
 	adminMu          sync.Mutex
 	lastConnectionID atomic.Uint64 // the number of the newest connection
-	changes          atomic.Uint64 // counts the statements that may have changed a table
+	changes          atomic.Uint64 // counts the statements that may have altered a table, so that cached columns are dropped
 
-	connections, buffers *semaphore.Weighted
-	opening              chan struct{} // has a value while a connection opens its session
+	connections, buffers *semaphore.Weighted // limit the number of connections, and the bytes of their buffers
+	opening              chan struct{}       // a lock that a connection holds while it opens its session
 
 	mu     sync.Mutex
 	open   map[io.Closer]bool // listeners and connections; nil once the server is closed
-	serves sync.WaitGroup
+	serves sync.WaitGroup     // counts the goroutines that serve the entries of open
 }
 
 // Open opens the engine and its data. Clients are served by [Server.Serve].
@@ -107,11 +108,15 @@ func (s *Server) start(library string) error {
 		return err
 	}
 	if s.admin, err = s.engine.session(); err != nil {
+		// The library gives no reason for the failure. Look for the usual ones: files that a full disk has left empty, and the full disk
+		// itself.
 		return cmp.Or(checkDefinitions(directory), CheckDisk(directory), fmt.Errorf("%s: %w", directory, err))
 	}
-	query := "SET max_query_size = 0; SELECT version()" // checkStatement quotes statements of any size
+	// Lift the limit on the size of queries for this session, because checkStatement embeds a client's whole statement in one.
+	query := "SET max_query_size = 0; SELECT version()"
 	if runtime.GOOS == "linux" {
-		// This makes the engine read its symbols now: the sandbox would not allow a library that a system upgrade has replaced.
+		// buildId makes the engine read the debug symbols of all loaded libraries now, instead of at its first stack trace. By then a
+		// system upgrade may have replaced a library, and the sandbox would not let the engine open the new file.
 		query += ", buildId()"
 	}
 	version, err := s.adminQuery(query)
@@ -149,7 +154,7 @@ func makePrivate(directory string) error {
 	if info.Mode()&os.ModeSticky != 0 {
 		return fmt.Errorf("%s is shared by all users: use a directory inside it", directory)
 	}
-	// The mode of a volume that belongs to someone else is their choice.
+	// A mounted volume may belong to another user, so that its mode cannot be changed. Accept it as it is.
 	if err := os.Chmod(directory, 0o700); !errors.Is(err, os.ErrPermission) {
 		return err
 	}
@@ -202,7 +207,7 @@ func (s *Server) Close() error {
 	return s.stop()
 }
 
-// track remembers what Close has to close. It closes it at once if the server is closed, and returns false.
+// track registers a listener or connection for Server.Close to close. If the server is closed already, track closes c and returns false.
 func (s *Server) track(c io.Closer) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -229,7 +234,8 @@ func (s *Server) closed() bool {
 	return s.open == nil
 }
 
-// cancel ends the query that runs in a session, if there is one by now. It does not wait for its end.
+// cancel ends the query that is running in a connection's session, if there is one. Each session has a unique tag as its setting
+// log_comment. It does not wait for its end.
 func (s *Server) cancel(tag string) {
 	_, _ = s.adminQuery("KILL QUERY WHERE Settings['log_comment'] = '" + tag + "' ASYNC")
 }
@@ -240,7 +246,8 @@ func (s *Server) adminQuery(sql string) (string, error) {
 	return s.admin.query(sql, "TSV")
 }
 
-// removeDropped removes the data of dropped tables, which the embedded engine leaves behind.
+// removeDropped removes the data of dropped tables, which the embedded engine leaves behind. Each such table has a file
+// DATABASE.TABLE.UUID.sql in metadata_dropped. Its data is in store/, under the first three characters of the UUID.
 func removeDropped(directory string) error {
 	files, err := filepath.Glob(filepath.Join(directory, "metadata_dropped", "*.????????-????-????-????-????????????.sql"))
 	for _, file := range files {

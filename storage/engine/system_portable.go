@@ -13,8 +13,11 @@ import (
 	"syscall"
 )
 
-// createConfig writes the engine's configuration to its directory. The engine rereads the file, so it is locked against a second
-// process. It cannot be a file in /dev/fd, whose readers share one offset on macOS.
+// The engine is ClickHouse as a library in this process. On Linux, the sandbox keeps its SQL from reaching other files and hosts.
+
+// createConfig writes the engine's configuration to its directory. The engine rereads the file while it runs, so the file is locked to keep
+// a second process from overwriting it. Unlike on Linux, it cannot be an anonymous file in /dev/fd, because its readers share one offset on
+// macOS.
 func createConfig(config Config) (*os.File, error) {
 	file, err := os.OpenFile(filepath.Join(config.Directory, "engine.xml"), os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
@@ -34,15 +37,16 @@ func createConfig(config Config) (*os.File, error) {
 // enlarge does nothing, as only Linux can resize a pipe.
 func enlarge(*os.File) {}
 
-// preferQueries does nothing, as only on Linux does a thread have a name and a priority of its own.
+// preferQueries would lower the priority of the engine's background threads. It does nothing, because only on Linux does a thread have a
+// name and a priority of its own.
 func preferQueries() (stop func()) { return func() {} }
 
 func blockSize(disk *syscall.Statfs_t) uint64 { return uint64(disk.Bsize) }
 
 // sandbox gives the engine threads of its own, but does not confine them: macOS can only confine a whole process.
 type sandbox struct {
-	missing error
-	idle    chan func()
+	missing error       // says what SQL can reach for lack of confinement
+	idle    chan func() // unbuffered; each thread without a task waits on it
 }
 
 func newSandbox(Config) (*sandbox, error) {
@@ -60,7 +64,7 @@ func (s *sandbox) do(call func() error) error {
 		go func() {
 			runtime.LockOSThread()
 			task()
-			s.work()
+			s.work() // Wait for later tasks for ever: the process crashes if a thread ends after it has called the library.
 		}()
 	}
 	return <-done

@@ -23,10 +23,13 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
+// ClickHouse keeps the rows of most tables in parts, which are directories of files that never change. To freeze a table is to make
+// ClickHouse hard-link its current parts below shadow/NAME. The links can then be copied while the table goes on changing.
+
 // This file writes a backup of the embedded ClickHouse (the engine) while it runs. A backup is a gzipped tar archive with a manifest,
 // followed by the files of the engine's directory. Every later release of Tidemark has to be able to restore it.
 const (
-	format       = 1
+	format       = 1 // the version of the archive's layout
 	manifestName = "tidemark-backup.json"
 	entryPrefix  = "clickhouse/"
 
@@ -39,30 +42,32 @@ const (
 type Manifest struct {
 	Format   int       `json:"format"`
 	Created  time.Time `json:"created"`
-	Tidemark string    `json:"tidemark"`
-	Engine   string    `json:"engine"`
-	Schema   int       `json:"schema"`
-	Entries  int       `json:"entries"` // the number of entries after the manifest
-	Bytes    int64     `json:"bytes"`   // their total size
+	Tidemark string    `json:"tidemark"` // the version of Tidemark
+	Engine   string    `json:"engine"`   // the version of ClickHouse
+	Schema   int       `json:"schema"`   // the version of the tables
+	Entries  int       `json:"entries"`  // the number of entries after the manifest
+	Bytes    int64     `json:"bytes"`    // their total size
 }
 
-// Snapshot is the engine's data at one time. Its parts are hard links, so merges free no disk space until it is closed.
+// Snapshot is the engine's data at one time. It holds hard links to the parts, so parts that ClickHouse deletes keep taking disk space
+// until the snapshot is closed.
 type Snapshot struct {
 	Manifest Manifest
 	Omitted  []string // the tables whose rows it lacks
 
 	root    *os.Root // the engine's directory
-	lock    *os.File
+	lock    *os.File // keeps a second backup from running
 	entries []entry
 }
 
+// entry is a file, directory or link of the archive.
 type entry struct {
 	header  tar.Header
-	source  string
-	content []byte // of a file that may be replaced or deleted before it is written
+	source  string // its path within the engine's directory
+	content []byte // set for a small file that the engine may replace or delete before the archive is written
 }
 
-// NewSnapshot freezes all tables of an embedded engine on this machine.
+// NewSnapshot freezes all tables of an embedded engine on this machine. version is that of Tidemark.
 func NewSnapshot(ctx context.Context, db *clickhouse.DB, version string) (*Snapshot, error) {
 	engine, err := db.Embedded(ctx)
 	if errors.Is(err, clickhouse.ErrNotEmbedded) {
@@ -80,7 +85,7 @@ func NewSnapshot(ctx context.Context, db *clickhouse.DB, version string) (*Snaps
 		s.root.Close()
 		return nil, fmt.Errorf("is another backup running? %w", err)
 	}
-	for range 3 { // a table may be created, altered or dropped meanwhile
+	for range 3 { // An attempt fails if a table is created, altered or dropped meanwhile.
 		if err = s.take(ctx, db); err == nil {
 			return s, nil
 		}
@@ -111,6 +116,8 @@ func removeSnapshots(engine string) {
 	}
 }
 
+// take freezes the tables and lists the entries of the archive. It fails if the tables have changed meanwhile, because their definitions
+// might then not match their data.
 func (s *Snapshot) take(ctx context.Context, db *clickhouse.DB) error {
 	removeSnapshots(s.root.Name())
 	s.entries, s.Manifest.Entries, s.Manifest.Bytes = nil, 0, 0
@@ -137,16 +144,20 @@ func (s *Snapshot) take(ctx context.Context, db *clickhouse.DB) error {
 	return err
 }
 
-// appendOnly are the engines without parts whose files only grow, so that their lengths are a snapshot.
+// appendOnly are the table engines (kinds of tables) that have no parts and cannot be frozen. Their files only grow, so it is enough to
+// note the present lengths.
 var appendOnly = []string{"Log", "TinyLog", "StripeLog", "Set", "Join"}
 
+// addTable adds the files of a table, and freezes its parts under the snapshot's name. A table that cannot be copied consistently, or is
+// stored elsewhere, is listed in Omitted.
 func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickhouse.StoredTable, name string) error {
 	if table.Directory == "" {
 		return nil
 	}
 	dir := path.Clean(strings.TrimPrefix(table.Directory, s.root.Name()))
 	onDefaultDisk := strings.HasPrefix(dir, "store/") || strings.HasPrefix(dir, "data/")
-	if !onDefaultDisk || !table.HasParts() && !slices.Contains(appendOnly, table.Engine) {
+	canBeCopied := table.HasParts() || slices.Contains(appendOnly, table.Engine)
+	if !onDefaultDisk || !canBeCopied {
 		s.Omitted = append(s.Omitted, table.Database+"."+table.Name)
 		return nil
 	}
@@ -154,11 +165,14 @@ func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickh
 	if err != nil {
 		return err
 	}
-	// A Log table cuts its files to the lengths in sizes.json, which therefore must not be newer than they are.
+	// When a Log table is opened, it cuts its files to the lengths in sizes.json. Read that file first, so that it names no more data than
+	// the backup has of the others.
 	if i := slices.IndexFunc(files, func(f fs.DirEntry) bool { return f.Name() == "sizes.json" }); i > 0 {
 		files[0], files[i] = files[i], files[0]
 	}
-	for _, file := range files { // beside the parts are the format version and the mutations, which may be unfinished
+	// Freezing covers only the parts. The files next to them have the format version and the mutations (changes of rows), which may be
+	// unfinished.
+	for _, file := range files {
 		if file.Type().IsRegular() && !strings.HasPrefix(file.Name(), "tmp_") {
 			if err := s.add("", path.Join(dir, file.Name())); err != nil {
 				return err
@@ -180,7 +194,8 @@ func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickh
 	return s.addTree("shadow/"+name+"/", dir)
 }
 
-// addTree adds what is below base+dir, if that exists, under names without the base.
+// addTree adds the directory base+dir with everything in it, if it exists. base is the directory of a snapshot, or "" for the live files.
+// The archive has the names without base, so that frozen parts are restored to their table's directory.
 func (s *Snapshot) addTree(base, dir string) error {
 	if _, err := s.root.Lstat(base + dir); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -193,6 +208,7 @@ func (s *Snapshot) addTree(base, dir string) error {
 	})
 }
 
+// add adds the file base+name to the list of entries, under the name without base.
 func (s *Snapshot) add(base, name string) error {
 	e := entry{source: base + name, header: tar.Header{Name: entryPrefix + name, Mode: 0o700}}
 	info, err := s.root.Lstat(e.source)
@@ -205,11 +221,12 @@ func (s *Snapshot) add(base, name string) error {
 		e.header.Typeflag = tar.TypeDir
 	case info.Mode().IsRegular():
 		e.header.Typeflag, e.header.Mode, e.header.Size = tar.TypeReg, 0o600, info.Size()
+		// Definitions and other small live files can change before the archive is written, so read them now.
 		if base == "" && slices.Contains([]string{".sql", ".txt", ".json"}, path.Ext(name)) {
 			e.content, err = s.root.ReadFile(e.source)
 			e.header.Size = int64(len(e.content))
 		}
-	default: // metadata/DATABASE links to the directory with the definitions of its tables
+	default: // The only expected link is metadata/DATABASE, which leads to the directory with the definitions of its tables.
 		target, _ := s.root.Readlink(e.source)
 		dir := databaseDir.FindString(path.Clean(target))
 		if dir == "" || path.Dir(name) != "metadata" {
@@ -292,6 +309,7 @@ func (s *Snapshot) WriteFile(ctx context.Context, name string) error {
 	return rename(file.Name(), name)
 }
 
+// contextWriter fails once its context has ended, so that a backup can be interrupted.
 type contextWriter struct {
 	ctx context.Context
 	out io.Writer

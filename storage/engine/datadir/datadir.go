@@ -1,8 +1,9 @@
-// Package datadir manages the data directory of `tidemark up`: who uses it, its backups and its restores.
+// Package datadir manages the data directory of `tidemark up`: who uses it, its backups and its restores. The engine is the embedded
+// ClickHouse, which keeps its files there.
 //
 //	clickhouse/               the engine's directory, which is all that SQL can reach
 //	clickhouse-address        where the running engine listens
-//	clickhouse-password       the engine's password, if none was given; locked while the engine takes it
+//	clickhouse-password       the engine's password, if none was given; locked while the engine accepts it
 //	restore/partial/          a backup that is being unpacked
 //	restore/staged/           a verified backup, which replaces clickhouse/ once that is not in use
 //	replaced-TIME/clickhouse/ what a restore has replaced
@@ -34,10 +35,11 @@ func (d Dir) staged() string      { return d.path("restore/staged") }
 func (d Dir) partial() string     { return d.path("restore/partial") }
 func (d Dir) addressFile() string { return d.path("clickhouse-address") }
 
-// HasData reports whether the engine's directory has anything in it.
+// HasData reports whether the engine's directory has anything in it. A directory that cannot be read counts as having data, so that it is
+// never treated as empty and replaced.
 func (d Dir) HasData() bool {
 	entries, err := os.ReadDir(d.Engine())
-	return len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist)
+	return len(entries) > 0 || (err != nil && !errors.Is(err, fs.ErrNotExist))
 }
 
 // HasStaged reports whether a restore waits for the next start.
@@ -70,8 +72,9 @@ func (d Dir) Claim() (*Claim, error) {
 		return nil, err
 	}
 	c := &Claim{dir: d, lock: held}
-	_ = os.Remove(d.addressFile())
-	// `tidemark clickhouse` holds only the engine's own lock.
+	_ = os.Remove(d.addressFile()) // A process that has crashed may have left it.
+	// The command `tidemark clickhouse` runs an engine without claiming the directory. A running engine locks its file "status", so test
+	// that lock too.
 	status, err := lock(filepath.Join(d.Engine(), "status"))
 	if errors.Is(err, ErrInUse) {
 		c.Release()
@@ -85,6 +88,8 @@ func (d Dir) Claim() (*Claim, error) {
 			return nil, err
 		}
 	}
+	// A backup that was killed leaves its snapshot behind, which takes disk space. A running backup locks the engine's directory, so remove
+	// snapshots only if that lock is free.
 	if backups, err := lock(d.Engine()); err == nil {
 		removeSnapshots(d.Engine())
 		backups.Close()
@@ -92,7 +97,8 @@ func (d Dir) Claim() (*Claim, error) {
 	return c, nil
 }
 
-// Announce records the engine's address. If that fails, commands need --clickhouse-addr.
+// Announce records the engine's address. Other commands read it with Dir.Address. An error is ignored, because they can also be given
+// --clickhouse-addr.
 func (c *Claim) Announce(address string) {
 	_ = os.WriteFile(c.dir.addressFile(), []byte(address), 0o600)
 }
@@ -121,9 +127,9 @@ func (c *Claim) Activate() (replaced Dir, err error) {
 			return "", fmt.Errorf("cannot move the old data aside (`tidemark restore --cancel` drops the restore): %w", err)
 		}
 	}
-	_ = os.Remove(d.Engine()) // if it is empty
+	_ = os.Remove(d.Engine()) // An empty directory may be in the way of the rename.
 	err = rename(d.staged(), d.Engine())
-	_ = os.Remove(d.path("restore")) // likewise
+	_ = os.Remove(d.path("restore")) // This removes it only if it is empty.
 	return replaced, err
 }
 
@@ -140,7 +146,7 @@ func (d Dir) Prune() (deleted []Dir, err error) {
 			continue
 		}
 		replaced := Dir(d.path(entry.Name()))
-		claim, err := replaced.Claim()
+		claim, err := replaced.Claim() // It is a data directory itself, on which somebody may be running an engine.
 		if err != nil {
 			return deleted, err
 		}

@@ -11,6 +11,10 @@ import (
 	"strings"
 )
 
+// The engine is the embedded ClickHouse, which listens on a TCP port and needs a password. Other commands of the same user, such as
+// `tidemark sql`, read that password from the data directory. They must send it only to the real engine. So the process that has claimed
+// the directory and runs the engine locks the password's file, as a sign that the engine is still listening.
+
 // maxPasswordBytes is how much of the password's file is read.
 const maxPasswordBytes = 1 << 10
 
@@ -18,8 +22,8 @@ const maxPasswordBytes = 1 << 10
 // has it, and a restore leaves it as it is.
 func (d Dir) PasswordFile() string { return d.path("clickhouse-password") }
 
-// Password returns the directory's password for the engine, and generates one if there is none. Only the owner can read its file.
-// From now on, PasswordFor gives it to the owner's other processes.
+// Password returns the directory's password for the engine, and generates one if there is none. Only the owner can read its file. It also
+// locks the file, so that PasswordFor gives the password to the owner's other processes.
 func (c *Claim) Password() (string, error) {
 	name := c.dir.PasswordFile()
 	if info, err := os.Lstat(name); err == nil && !info.Mode().IsRegular() {
@@ -85,11 +89,12 @@ func (d Dir) PasswordFor(peer net.Addr) string {
 	if !isLocked(file) || !reaches(peer.String(), d.Address()) {
 		return ""
 	}
-	password, _ := readPassword(file) // The login then fails, and says where the password is.
+	password, _ := readPassword(file) // After an error the login fails, with a message that says where the password is.
 	return password
 }
 
-// reaches reports whether a connection to the peer ends at a listener on this machine.
+// reaches reports whether a connection to the address peer ends at the listener with the given address on this machine. A listener on all
+// interfaces is accepted only for a loopback peer, because any other address may be another machine.
 func reaches(peer, listener string) bool {
 	to, peerErr := netip.ParseAddrPort(peer)
 	at, listenerErr := netip.ParseAddrPort(listener)
@@ -97,7 +102,7 @@ func reaches(peer, listener string) bool {
 		return false
 	}
 	switch at.Addr() {
-	case netip.IPv6Unspecified(): // It takes connections over IPv4 too.
+	case netip.IPv6Unspecified(): // A listener on [::] accepts IPv4 connections too.
 		return to.Addr().IsLoopback()
 	case netip.IPv4Unspecified():
 		return to.Addr().IsLoopback() && to.Addr().Is4()

@@ -25,19 +25,20 @@ import (
 // A restore has two steps, because the embedded ClickHouse (the engine) may be running. Stage unpacks and verifies the backup next to the
 // engine's directory. Claim.Activate swaps the directories once the engine is not in use.
 
-// spareBytes stay free for a server that writes to the same disk.
+// spareBytes is how much has to stay free after unpacking, because the engine may be writing to the same disk.
 const spareBytes = 64 << 20
 
-// newestEngine is the version of ClickHouse that this build comes with, which may be unable to read the files of a later version. The tests
-// of backups fail if the engine is upgraded and this value is not.
+// newestEngine is the version of ClickHouse (major and minor) that this build comes with. That version may be unable to read the files of a
+// later version. The tests of backups fail if the engine is upgraded and this value is not.
 var newestEngine = []int{26, 5}
 
+// databaseDir matches the directory in which ClickHouse keeps the definitions of a database's tables. It is named after a UUID.
 var databaseDir = regexp.MustCompile(`store/[0-9a-f]{3}/[0-9a-f-]{36}$`)
 
 // Backup is a backup whose manifest has been read.
 type Backup struct {
 	Manifest Manifest
-	stream   io.Reader
+	stream   io.Reader // the decompressed input, from which archive reads
 	archive  *tar.Reader
 }
 
@@ -58,6 +59,7 @@ func ReadBackup(in io.Reader) (*Backup, error) {
 	m, engine := &b.Manifest, make([]int, 2)
 	err = json.NewDecoder(io.LimitReader(b.archive, 1<<20)).Decode(m)
 	_, _ = fmt.Sscanf(m.Engine, "%d.%d", &engine[0], &engine[1])
+	// Check the versions before err. A newer manifest may not decode completely, and "newer" is then the more useful message.
 	if m.Format > format || m.Schema > clickhouse.SchemaVersion() || slices.Compare(engine, newestEngine) > 0 {
 		return nil, fmt.Errorf("the backup is newer than this build (format %d, schema %d, ClickHouse %.40s): restore it with Tidemark %.60s or later",
 			m.Format, m.Schema, m.Engine, m.Tidemark)
@@ -78,12 +80,13 @@ func (d Dir) Stage(b *Backup) error {
 		return err
 	}
 	defer unlock()
-	const blockSize = 4096
+	const blockSize = 4096 // Each file can take up to one block more than its size.
 	if err := checkSpace(string(d), b.Manifest.Bytes+int64(b.Manifest.Entries)*blockSize+spareBytes); err != nil {
 		return err
 	}
 	unpacked := filepath.Join(d.partial(), "new")
 	if err := b.unpack(unpacked); err != nil {
+		// A failure of the disk or an interruption is not the fault of the backup.
 		if errors.As(err, new(*fs.PathError)) || errors.Is(err, context.Canceled) {
 			return err
 		}
@@ -101,8 +104,9 @@ func (d Dir) Stage(b *Backup) error {
 	return rename(unpacked, d.staged())
 }
 
-// recordRestore writes the present time into the unpacked files of an engine. From that, Tidemark's server learns that the stored sizes may
-// be outdated. It replaces the time of an earlier restore, which the backup may contain.
+// recordRestore writes the present time into the unpacked files of an engine. The time is stored as the definition of an SQL function,
+// because no row can be inserted without a running engine. From it, Tidemark's server learns that the stored requests and replicas of
+// services may be outdated. The file replaces the time of an earlier restore, which the backup may contain.
 func recordRestore(engine string) error {
 	functions := filepath.Join(engine, functionsDir)
 	if err := os.MkdirAll(functions, 0o700); err != nil {
@@ -112,7 +116,7 @@ func recordRestore(engine string) error {
 	return os.WriteFile(file, []byte(clickhouse.DefineRestoreFunction(time.Now())), 0o600)
 }
 
-// Cancel deletes a staged restore, and what a killed one has left.
+// Cancel deletes a staged restore, and the files that a killed restore has left.
 func (d Dir) Cancel() error {
 	if _, err := os.Stat(d.path("restore")); err != nil {
 		return fmt.Errorf("no restore is staged in %s", d)
@@ -130,13 +134,14 @@ func (d Dir) unstage() error {
 	if !d.HasStaged() {
 		return nil
 	}
+	// An activation was interrupted after it had moved the old data away. Without the staged restore, the engine would start empty.
 	if !d.HasData() {
 		return fmt.Errorf("a restore into %s was interrupted: start `tidemark up` to complete it", d)
 	}
 	return rename(d.staged(), filepath.Join(d.partial(), "old"))
 }
 
-// lockRestore provides an empty d.partial() until unlock is called.
+// lockRestore keeps other restores from running, and creates the empty scratch directory d.partial(). unlock deletes that directory.
 func (d Dir) lockRestore() (unlock func(), err error) {
 	if err := os.MkdirAll(d.path("restore"), 0o700); err != nil {
 		return nil, err
@@ -166,6 +171,7 @@ func (b *Backup) unpack(dir string) error {
 	}
 	defer root.Close()
 	errMismatch := errors.New("its files differ from its manifest")
+	// Count down from the manifest's totals. The free space was checked against those, so the archive must not unpack to more.
 	entries, bytes := b.Manifest.Entries, b.Manifest.Bytes
 	for {
 		header, err := b.archive.Next()
@@ -189,6 +195,8 @@ func (b *Backup) unpack(dir string) error {
 	return err
 }
 
+// unpackEntry creates one entry below root. The archive is not trusted. The only kind of link that it may have is metadata/DATABASE, which
+// leads to the directory of a database.
 func unpackEntry(root *os.Root, header *tar.Header, content io.Reader) error {
 	name, ok := strings.CutPrefix(path.Clean(header.Name), entryPrefix)
 	if !ok {
@@ -210,7 +218,8 @@ func unpackEntry(root *os.Root, header *tar.Header, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(struct{ io.Writer }{file}, content) // File.ReadFrom would report a failed read as a failed write
+	// The wrapper hides File.ReadFrom from io.Copy. That method would report a damaged backup as a failed write.
+	_, err = io.Copy(struct{ io.Writer }{file}, content)
 	return errors.Join(err, file.Close())
 }
 

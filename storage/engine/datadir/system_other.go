@@ -7,6 +7,8 @@ import (
 	"os"
 )
 
+// These stubs let the package compile on systems for which there is no embedded ClickHouse.
+
 var errPlatform = errors.New("the embedded ClickHouse runs only on Linux and macOS")
 
 // CheckOwner fails, as there are no data directories on this platform.

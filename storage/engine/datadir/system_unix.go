@@ -22,19 +22,22 @@ func lock(path string) (*os.File, error) {
 	return file, nil
 }
 
-// awaitLock locks a file until it is closed. It waits for calls of isLocked that are under way.
+// awaitLock locks a file until it is closed. Unlike lock, it waits instead of failing, because another process holds the lock for a moment
+// whenever it calls isLocked.
 func awaitLock(file *os.File) {
 	for errors.Is(syscall.Flock(int(file.Fd()), syscall.LOCK_EX), syscall.EINTR) {
 		continue
 	}
 }
 
-// isLocked reports whether somebody holds the lock of awaitLock. The caller closes the file at once.
+// isLocked reports whether somebody holds the lock of awaitLock. It finds out by trying to take a shared lock. The caller has to close the
+// file soon, which releases that lock.
 func isLocked(file *os.File) bool {
 	return errors.Is(syscall.Flock(int(file.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK)
 }
 
-// CheckOwner keeps root from creating files that the owner of the data could not open.
+// CheckOwner keeps root from creating files that the owner of the data could not open. It checks the directory of the embedded ClickHouse
+// (d.Engine), or the data directory if that does not exist yet.
 func (d Dir) CheckOwner() error {
 	for _, path := range []string{d.Engine(), string(d)} {
 		var stat syscall.Stat_t
@@ -49,7 +52,8 @@ func (d Dir) CheckOwner() error {
 	return nil
 }
 
-// checkMovable fails if a rename cannot replace the engine's directory where it is.
+// checkMovable fails if the directory of the embedded ClickHouse is a mount point or a symbolic link. A restore replaces that directory by
+// renaming it, which cannot move a mount point, and would replace a link instead of its target.
 func (d Dir) checkMovable() error {
 	var parent, engine syscall.Stat_t
 	exists := syscall.Stat(string(d), &parent) == nil && syscall.Lstat(d.Engine(), &engine) == nil
@@ -59,7 +63,7 @@ func (d Dir) checkMovable() error {
 	return nil
 }
 
-// checkSpace fails if the file system of a path is known to have fewer bytes free.
+// checkSpace fails if the file system of a path is known to have fewer bytes free than needed. Some file systems report no size.
 func checkSpace(path string, needed int64) error {
 	var disk syscall.Statfs_t
 	known := syscall.Statfs(path, &disk) == nil && disk.Blocks > 0

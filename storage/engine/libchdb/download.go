@@ -28,12 +28,16 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/npmconfig"
 )
 
+// The ClickHouse engine is a large shared library, which is published inside an npm package. This file downloads the package's tarball from
+// the user's npm registry, and unpacks the library.
+
 const (
 	maxBytes     = 1 << 30 // of an unpacked package
 	maxAttempts  = 3
-	partialFiles = File + ".*.partial"
+	partialFiles = File + ".*.partial" // the pattern for the names of unfinished downloads
 )
 
+// stallTimeout is how long a download may receive no data before the attempt fails.
 var stallTimeout = time.Minute
 
 // Download writes the library to path, unless that exists. The file appears only when it is complete and verified. Of several
@@ -62,7 +66,8 @@ func (p Package) download(ctx context.Context, path string, logger *slog.Logger)
 		return err
 	}
 	defer directory.Close() // releases the lock
-	// Without a lock, as on some network file systems, each process downloads a copy of its own.
+	// With the lock, no other process is downloading, so any unfinished file is left from a crash and can be deleted. If locks do not work,
+	// as on some network file systems, each process downloads a copy of its own.
 	if lock(ctx, directory, logger) == nil {
 		abandoned, _ := fs.Glob(os.DirFS(directory.Name()), partialFiles)
 		for _, name := range abandoned {
@@ -70,7 +75,7 @@ func (p Package) download(ctx context.Context, path string, logger *slog.Logger)
 		}
 	}
 	if _, err := os.Stat(path); err == nil || ctx.Err() != nil {
-		return ctx.Err()
+		return ctx.Err() // nil if the file exists, as when another process has downloaded it meanwhile
 	}
 	config, err := npmconfig.Load()
 	if err != nil {
@@ -91,6 +96,7 @@ func (p Package) download(ctx context.Context, path string, logger *slog.Logger)
 	return nil
 }
 
+// lock locks a directory until it is closed. It polls, because a blocking Flock could not be cancelled by the context.
 func lock(ctx context.Context, directory *os.File, logger *slog.Logger) error {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		if err := syscall.Flock(int(directory.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); !errors.Is(err, syscall.EWOULDBLOCK) {
@@ -104,7 +110,8 @@ func lock(ctx context.Context, directory *os.File, logger *slog.Logger) error {
 	return ctx.Err()
 }
 
-// attempt downloads once. Only a broken transfer and an overloaded registry are worth a retry: offline, the answer is immediate.
+// attempt downloads once. Only a stalled or broken transfer and an overloaded registry are worth a retry. All other errors are marked as
+// permanent, so that a user who is offline gets the error at once. After a stall, the cause of the context is the error.
 func (p Package) attempt(ctx context.Context, tarball *npmconfig.Tarball, path string, logger *slog.Logger) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -129,13 +136,14 @@ func (p Package) attempt(ctx context.Context, tarball *npmconfig.Tarball, path s
 		defer body.endBar()
 	}
 	err = p.save(body, path)
+	// The HTTP client limits the size and the total time of a response. A retry would exceed them again.
 	if errors.Is(body.err, httpguard.ErrTooLarge) || errors.Is(body.err, context.DeadlineExceeded) {
 		return backoff.Permanent(body.err)
 	}
 	if err != nil && body.err != nil {
 		return cmp.Or(context.Cause(ctx), fmt.Errorf("the connection was lost: %w", body.err))
 	}
-	return backoff.Permanent(err)
+	return backoff.Permanent(err) // nil if err is nil
 }
 
 // save unpacks the library while the tarball arrives, and gives it its name if the checksum is right.
@@ -151,7 +159,7 @@ func (p Package) save(tarball io.Reader, path string) error {
 	if err := extract(file, tarball); err != nil {
 		return fmt.Errorf("unpack %s: %w", File, err)
 	}
-	if _, err := io.Copy(io.Discard, tarball); err != nil {
+	if _, err := io.Copy(io.Discard, tarball); err != nil { // The checksum also covers what follows the library.
 		return err
 	}
 	if got := "sha512-" + base64.StdEncoding.EncodeToString(hash.Sum(nil)); got != p.Integrity {
@@ -186,10 +194,10 @@ func extract(library io.Writer, tarball io.Reader) error {
 // transfer reads a response and shows its progress.
 type transfer struct {
 	response *http.Response
-	stall    *time.Timer
+	stall    *time.Timer              // cancels the attempt; it runs only while a Read waits for data
 	bar      *progressbar.ProgressBar // nil without a terminal
 	logger   *slog.Logger
-	logged   time.Time
+	logged   time.Time // when the progress was last logged
 	bytes    int64
 	err      error // tells a failure of the network from one of the content or the disk
 }

@@ -17,6 +17,8 @@ const (
 	Host = runtime.GOOS + "_" + runtime.GOARCH
 )
 
+// packages has a line for each platform: the platform, and the name, version and checksum of its package. Comments begin with "#".
+//
 //go:embed packages.txt
 var packages string
 

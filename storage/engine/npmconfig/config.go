@@ -33,6 +33,8 @@ func Load() (Config, error) {
 			continue
 		}
 		key := name[len(prefix):]
+		// As in npm, npm_config_STRICT_SSL means strict-ssl, and a leading underscore stays. A key such as //host/:_authToken names a
+		// registry, and is kept as it is.
 		if !strings.HasPrefix(key, "//") {
 			key = strings.ToLower(key[:1] + strings.ReplaceAll(key[1:], "_", "-"))
 		}
@@ -45,6 +47,7 @@ func Load() (Config, error) {
 	if err := c.addDefaults(cmp.Or(c["globalconfig"], global)); err != nil {
 		return nil, err
 	}
+	// The value "null" unsets a setting. It is removed only now, so that it has also kept the files from supplying a value.
 	maps.DeleteFunc(c, func(_, value string) bool { return value == "null" })
 	return c, nil
 }
@@ -58,7 +61,8 @@ func nodePrefix() string {
 	if err != nil {
 		return "/usr/local"
 	}
-	prefix, _, _ := strings.Cut(filepath.Join(node, "../.."), "/Cellar/") // Homebrew points npm at its own prefix
+	// The program is PREFIX/bin/node. Homebrew installs it below PREFIX/Cellar/, but configures npm with PREFIX.
+	prefix, _, _ := strings.Cut(filepath.Join(node, "../.."), "/Cellar/")
 	return prefix
 }
 
@@ -87,13 +91,13 @@ func expandHome(path string) string {
 }
 
 var (
-	section     = regexp.MustCompile(`^\[[^\]]*\]\s*$`)
-	uncommented = regexp.MustCompile(`^(?:\\.|[^;#])*`)
-	escape      = regexp.MustCompile(`\\([\\;#])`)
-	reference   = regexp.MustCompile(`(\\*)\$\{([^${}?]+)(\??)\}`)
+	section     = regexp.MustCompile(`^\[[^\]]*\]\s*$`)            // a line such as [name]
+	uncommented = regexp.MustCompile(`^(?:\\.|[^;#])*`)            // the text before the first ; or # that is not escaped
+	escape      = regexp.MustCompile(`\\([\\;#])`)                 // an escaped backslash, ; or #
+	reference   = regexp.MustCompile(`(\\*)\$\{([^${}?]+)(\??)\}`) // ${NAME} or ${NAME?}, with the backslashes before it
 )
 
-// parse reads npm's dialect of INI.
+// parse reads npm's dialect of INI. A key without a value is "true", and each line key[]=value adds an item to a list.
 func parse(text string) Config {
 	c := Config{}
 	for line := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
@@ -129,13 +133,14 @@ func unquote(text string) string {
 	return strings.TrimSpace(escape.ReplaceAllString(uncommented.FindString(text), "$1"))
 }
 
-// expand replaces ${NAME} and ${NAME?}. If the variable is not set, the first stays and the second is empty.
+// expand replaces ${NAME} and ${NAME?}. If the variable is not set, the first stays and the second is empty. A backslash before the $
+// prevents the replacement, and each pair of backslashes there stands for one.
 func expand(text string) string {
 	return reference.ReplaceAllStringFunc(text, func(match string) string {
 		parts := reference.FindStringSubmatch(match)
 		backslashes, optional := len(parts[1]), parts[3] != ""
 		value, ok := os.LookupEnv(parts[2])
-		if backslashes%2 == 1 || !ok && !optional {
+		if backslashes%2 == 1 || (!ok && !optional) {
 			value = match[backslashes:]
 		}
 		return match[:backslashes/2] + value

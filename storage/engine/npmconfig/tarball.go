@@ -23,7 +23,8 @@ const (
 	defaultRegistry = "https://registry.npmjs.org/"
 	connectTimeout  = 10 * time.Second
 
-	// The engine's package has less than 200 MiB, which arrive in this time even at 256 kbit/s.
+	// These limits are generous for the package that Tidemark downloads, the embedded ClickHouse. It has less than 200 MiB, which arrive
+	// within the timeout even at 256 kbit/s.
 	maxTarballBytes = 1 << 30
 	downloadTimeout = 2 * time.Hour
 )
@@ -40,10 +41,12 @@ func (c Config) Tarball(name, version string) (*Tarball, error) {
 	if c["offline"] == "true" {
 		return nil, errors.New(`npm's setting "offline" is on`)
 	}
+	// A package such as @scope/name can have a registry of its own, in the setting @scope:registry.
 	key := path.Dir(name) + ":registry"
 	if c[key] == "" {
 		key = "registry"
 	}
+	// Load has replaced each ${NAME} whose environment variable is set, so any that remains is not set.
 	if unset := reference.FindString(c[key]); unset != "" {
 		return nil, fmt.Errorf("npm's setting %q uses %s, which is not set", key, unset)
 	}
@@ -61,7 +64,8 @@ func (c Config) Tarball(name, version string) (*Tarball, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Registries redirect to a CDN, which gets neither the token nor the client certificate.
+	// Registries redirect to a CDN, which must get neither the token nor the client certificate. httpguard uses the anonymous transport for
+	// such a host.
 	anonymousTLS := tlsConfig.Clone()
 	anonymousTLS.Certificates = nil
 	limits := httpguard.Limits{Bytes: maxTarballBytes, Time: downloadTimeout}
@@ -92,14 +96,15 @@ func (t *Tarball) Get(ctx context.Context) (*http.Response, error) {
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return nil, errors.New("its certificate is signed by an unknown authority (set cafile in ~/.npmrc)")
 	}
-	return response, errors.Unwrap(err) // without the URL, which may be signed
+	return response, errors.Unwrap(err) // Drop the wrapping url.Error, because the URL of a redirect may contain a secret.
 }
 
-// credentialScope returns the longest prefix of a URL that has credentials, in the form "//host/path/:".
+// credentialScope returns the longest prefix of a URL that has credentials, in the form "//host/path/:". npm's settings for credentials
+// begin with such a prefix, as in //npm.example.com/:_authToken. If no prefix has any, it returns that of the host alone.
 func (c Config) credentialScope(address *url.URL) string {
 	defaultPort := map[string]string{"http": ":80", "https": ":443"}[address.Scheme]
 	prefix := "//" + strings.ToLower(strings.TrimSuffix(address.Host, defaultPort)) + address.EscapedPath()
-	for strings.Count(prefix, "/") > 2 {
+	for strings.Count(prefix, "/") > 2 { // Remove one element of the path at a time, until only //host is left.
 		prefix = prefix[:strings.LastIndex(prefix, "/")]
 		for _, scope := range []string{prefix + "/:", prefix + ":"} {
 			if cmp.Or(c[scope+"_authToken"], c[scope+"_auth"], c[scope+"_password"], c[scope+"certfile"]) != "" {
@@ -110,6 +115,7 @@ func (c Config) credentialScope(address *url.URL) string {
 	return prefix + "/:"
 }
 
+// authorization returns the value of the Authorization header for a result of credentialScope, or "" without credentials.
 func (c Config) authorization(scope string) (string, error) {
 	switch {
 	case c[scope+"_authToken"] != "":
@@ -152,6 +158,8 @@ func (c Config) tlsConfig(scope string) (*tls.Config, error) {
 	return config, nil
 }
 
+// proxy returns the proxy for a request, or nil for a direct connection. npm's settings take precedence over the environment. A domain in
+// noproxy also covers its subdomains.
 func (c Config) proxy(request *http.Request) (*url.URL, error) {
 	for domain := range strings.FieldsSeq(strings.ReplaceAll(cmp.Or(c["noproxy"], getenv("no_proxy")), ",", " ")) {
 		if domain == "*" || strings.HasSuffix("."+request.URL.Hostname(), "."+strings.TrimLeft(domain, "*.")) {

@@ -1,6 +1,7 @@
 //go:build linux || darwin
 
-// Command fetch downloads the engine for the Makefile.
+// Command fetch downloads the shared library of the embedded ClickHouse for a platform, such as linux_amd64, to a file. The Makefile uses
+// it.
 package main
 
 import (

@@ -98,8 +98,8 @@ func (f *facts) findOverridePeriods() {
 	}
 }
 
-func (s resourceChange) raisesOnlyLimit() bool {
-	return s.to.Request == s.from.Request && s.to.Limit > s.from.Limit
+func (rc resourceChange) raisesOnlyLimit() bool {
+	return rc.to.Request == rc.from.Request && rc.to.Limit > rc.from.Limit
 }
 
 // continuesWith reports whether a step belongs to the period. After any other step, the amount no longer comes from an override, so there

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/tidemark-project/tidemark/clients/export/manifest"
+	"github.com/tidemark-project/tidemark/clients/export/manifest" //nolint:depguard // The test shows that a surge never reaches Git.
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/internal/testenv/synctest"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	admissionv1 "k8s.io/api/admission/v1"
 	appsv1 "k8s.io/api/apps/v1"
@@ -46,15 +45,11 @@ func TestPodGetsOnlyWhatAPolicyForNewPodsAdmits(t *testing.T) {
 			s.addStatefulSet(1, onDelete)
 			s.requireOfNewPods(atMost2560)
 			try(s)
-			r := s.memoryAdvice("db", 2048, 4096)
-			s.events <- r
-			s.awaitReceived()
-			// A refusal that takes more than a second ends the search for the bound, and the agent would go on only minutes later.
-			require.EventuallyWithT(t, func(collect *assert.CollectT) {
-				_, err := s.controller.Apply(t.Context(), r)
-				assert.ErrorContains(collect, err, "against the rules")
-				assert.Equal(collect, []int64{2560}, s.memory("db"))
-			}, patience, 200*time.Millisecond)
+			s.events <- s.memoryAdvice("db", 2048, 4096)
+
+			s.awaitExplanation("no new pod would be admitted with that (")
+			s.awaitExplanation("against the rules")
+			require.Equal(t, []int64{2560}, s.memory("db"))
 		})
 	}
 }

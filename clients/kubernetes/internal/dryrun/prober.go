@@ -61,8 +61,11 @@ type Answer struct {
 	// although that refusal counts as admitted: the quota counts the probe on top of the running pods, and the agent checks quotas itself.
 	Refusal string
 	// IsUnknown says that the dry runs gave no answer. Either the present size is refused as well, or the API server has not answered in
-	// time. In the second case IsLate is set too.
-	IsUnknown, IsLate bool
+	// time.
+	IsUnknown bool
+	// IsLate says that a dry run has timed out, so that the question should be asked again soon. Without IsUnknown, that was a dry run in
+	// the search for a policy's bound: Size is admitted, but more may be.
+	IsLate bool
 
 	isByWebhook    bool   // a mutating webhook has cut the change
 	hasMargin      bool   // all of the change is admitted, also with nudges
@@ -223,6 +226,7 @@ func (p *Prober) askAboutRunningPod(ctx context.Context, set *pods.Set, q Questi
 	q.To, q.MayBeNudged = answer.Size, q.MayBeNudged && answer.Size[pods.Memory].Limit > q.From[pods.Memory].Limit
 	second := p.askAboutCopy(ctx, w, asCopy, q)
 	second.Refusal, second.hasMargin = cmp.Or(second.Refusal, answer.Refusal), second.hasMargin && answer.hasMargin
+	second.IsLate = second.IsLate || answer.IsLate
 	return second
 }
 
@@ -283,6 +287,7 @@ func (p *Prober) ask(ctx context.Context, pr *probe, q Question) (answer Answer)
 		answer = s.answer(q.To)
 	}
 	answer.presentSizeCut = s.presentSizeCut
+	answer.IsLate = s.hasLateResult && answer.Size != q.To
 	if answer.Size != q.To && !answer.IsUnknown {
 		// The results show a bound, so they stay cached for longer.
 		p.results.Set(key, known, boundLifetime-p.clock.Since(known.began))

@@ -43,6 +43,8 @@ type search struct {
 	// presentSizeCut describes how a mutating webhook lowers an amount that the container has already. It is "" if no result has shown
 	// that.
 	presentSizeCut string
+	// hasLateResult says that a dry run has timed out. The search treats its size as refused, so it may end short of the policy's bound.
+	hasLateResult bool
 }
 
 // ask returns the result for a size, from the cache or from a new dry run.
@@ -51,6 +53,7 @@ func (s *search) ask(size pods.Size) result {
 	if !ok {
 		r = s.dryRun(size)
 	}
+	s.hasLateResult = s.hasLateResult || r.isLate
 	for _, resource := range pods.Resources {
 		// kept is the part of the asked amount that the container has already. If the returned pod has less, a webhook cuts that too.
 		kept, admitted := s.from[resource].AtMost(size[resource]), r.admittedSize[resource]
@@ -111,7 +114,7 @@ func (s *search) answer(to pods.Size) Answer {
 	}
 	// The wanted size is refused. If the present size is refused too, the refusal says nothing about sizes, and a search is useless.
 	if present := s.ask(s.from); wanted.isLate || !present.isAdmitted {
-		return Answer{Size: s.from, Refusal: cmp.Or(present.refusal, wanted.refusal), IsUnknown: true, IsLate: wanted.isLate || present.isLate}
+		return Answer{Size: s.from, Refusal: cmp.Or(present.refusal, wanted.refusal), IsUnknown: true}
 	}
 	s.isSearching = true
 	// Another replica may have found the bound already. Try that before the first search with this probe.

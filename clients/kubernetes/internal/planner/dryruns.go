@@ -176,6 +176,9 @@ func (fs *facts) checkAnswers(pod *corev1.Pod, container string, r pods.Resource
 		switch a := &fs.Answers[i]; {
 		case amount == present, !a.appliesTo(pod, container):
 		case a.Answer.IsBinding() && a.forbids(r, present, amount):
+			if a.Answer.IsLate { // The search for the policy's bound has not finished, so the amount may yet turn out to be admitted.
+				return fs.obstacleForUnknownAnswer(&a.Answer), nil
+			}
 			return refuseForConstraint(admissionConstraint, "no new pod would be admitted with that (%s)", a.Answer.Refusal), nil
 		case a.Answer.IsUnknown:
 			unknown = &a.Answer

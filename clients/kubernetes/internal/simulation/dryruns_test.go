@@ -372,6 +372,20 @@ var dryRunScenarios = map[string]scenario{
 			return declared != half && declared == withoutNudges(grantedTo(w.pods(db)[0]))
 		})
 	}},
+	"search-for-a-bound-goes-on-after-a-dry-run-that-is-late": {boundsPolicy, func(w *world) error {
+		w.allowAtMost(2560*mi, "not in this house")
+		web := w.installOnFixedKubelet(deployment("web", 1, half))
+		var dryRuns atomic.Int64
+		w.agent.beforeRequest.Store(new(func(request *http.Request) error {
+			if request.URL.Query().Has("dryRun") && dryRuns.Add(1) == 4 { // The wanted size has been refused, and the present one admitted.
+				return context.DeadlineExceeded
+			}
+			return nil
+		}))
+		w.annotate(web, minMemory, "4Gi")
+		err := w.expectWithin(time.Minute, "the pod has all that is admitted", func() bool { return grantedTo(w.pods(web)[0]).MemoryLimit == 2560*mi })
+		return cmp.Or(err, w.expectNeverAbove(web, 2560*mi))
+	}},
 	"dry-runs-that-time-out": {boundsPolicy, func(w *world) error {
 		web := w.installOnFixedKubelet(deployment("web", 1, half))
 		w.timeOutDryRuns()

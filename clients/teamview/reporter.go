@@ -46,7 +46,8 @@ type Reporter struct {
 	Writer  string
 	Monitor *monitor.Monitor
 	Logger  *slog.Logger
-	// Covers further limits the namespaces of Events, for an agent that selects them by labels. Its answer may change at any time.
+	// Covers, if set, reports whether Events may be written in a namespace. An agent that selects its namespaces by labels sets it, so its
+	// answer may change at any time.
 	Covers func(namespace string) bool
 }
 
@@ -75,6 +76,8 @@ func (r *Reporter) Start(ctx context.Context) (stop func()) {
 	}
 }
 
+// run watches the server's recommendations, and passes each change to the followers: the writer of Events and, if Writer is set, the writer
+// of Sizings.
 func (r *Reporter) run(ctx context.Context) error {
 	followers, err := r.newFollowers()
 	if err != nil {
@@ -87,11 +90,14 @@ func (r *Reporter) run(ctx context.Context) error {
 	for _, f := range followers {
 		running.Go(func() { f.run(ctx) })
 	}
+	// The watch includes sidecars (AllContainers), and the separate recommendations for a DaemonSet in each node pool (NodePools).
+	// OnlyObserves tells the server that this client resizes nothing.
 	request := &tidemarkv1.WatchRecommendationsRequest{Filter: &tidemarkv1.Filter{AllContainers: true, NodePools: true}, OnlyObserves: true}
 	for event, err := range r.Server.WatchWith(ctx, request) {
 		if err != nil {
 			return err
 		}
+		// A recommendation that must not be shown counts as removed, because an earlier version of it may have been shown.
 		if event.Recommendation != nil && !r.mayShow(event.Recommendation) {
 			event = tidemark.Event{Removed: event.Recommendation.GetService()}
 		}
@@ -121,7 +127,8 @@ func (r *Reporter) newFollowers() ([]follower, error) {
 	return []follower{events, sizings}, nil
 }
 
-// mayShow reports whether a recommendation belongs into the namespace that it names.
+// mayShow reports whether a recommendation may be shown in the namespace of its workload. A recommendation is for a service, which is
+// normally one container of a workload. The source that reports the service also says which workload that is, and may be wrong.
 func (r *Reporter) mayShow(recommendation *tidemarkv1.Recommendation) bool {
 	w := recommendation.GetWorkload()
 	if w.GetCluster() != r.ClusterName {
@@ -131,7 +138,8 @@ func (r *Reporter) mayShow(recommendation *tidemarkv1.Recommendation) bool {
 		return false
 	}
 	if model.IsHiddenKind(w.GetKind()) || model.HasReason(recommendation, reason.WorkloadTaken) {
-		// The service names a workload that is not its own. Showing it would let one tenant write into the namespace of another.
+		// The server has found that the service names a workload that is not its own. Showing it would let one team write into the
+		// namespace of another.
 		return false
 	}
 	// A service outside Kubernetes has no workload, and a source may send any text.

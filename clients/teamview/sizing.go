@@ -27,6 +27,10 @@ import (
 
 // This file describes a Sizing: its name, its metadata and its status. A Sizing is the custom resource that Tidemark keeps beside each
 // workload, so that `kubectl get sizings` shows a team the present and the recommended size.
+//
+// The controller that writes Sizings compares two statuses. readSizing gives it the one in the cluster, and newStatus computes the one that
+// the recommendations call for. It writes if they differ noticeably, if somebody else has edited the status (isEdited, lacksPartOf), or if
+// the last write was hours ago (untilRefresh).
 
 const (
 	// writerLabel names the installation of Tidemark that writes a Sizing. It is the Sizing's only label. If the workload's labels were
@@ -43,9 +47,11 @@ var sizingResource = schema.GroupVersionResource{Group: "tidemark.dev", Version:
 
 // sizingName returns a name such as "web-deployment". The kind comes last, so that `kubectl describe sizing web` finds it.
 //
-// Two workloads may differ only in their API group, such as the kinds StatefulSet and StatefulSet.apps.kruise.io. Tidemark tells them apart
-// only if service, its own name for the container, includes the group. The Sizing's name includes the group in just that case. A name that
-// would be too long is cut, and ends in a hash.
+// The workload's kind may include its API group, as in StatefulSet.apps.kruise.io. service is Tidemark's name for a container of the
+// workload, and by default lacks that group. The Sizing's name then lacks it too: "web-statefulset". If service has the group, so that
+// Tidemark can tell workloads of two groups apart, the name is "web-statefulset.apps.kruise.io".
+//
+// A name that would be too long is cut, and ends in a hash.
 func sizingName(service string, w *tidemarkv1.Workload) string {
 	kind := w.GetKind()
 	if !strings.Contains(service, model.APIGroup(kind)) {
@@ -107,9 +113,13 @@ type status struct {
 	Conditions  []metav1.Condition `json:"conditions,omitempty"`
 }
 
-// newStatus returns the status for the containers of a workload, of which the first is the main one. The sizes and the mode at the top are
-// those of the main container. The state and the message are those of the container that most needs attention. before is the present
-// status, from which a condition that has not changed keeps its time.
+// newStatus returns the status for the recommendations of a workload's containers. The first container is the main one, and the others are
+// usually sidecars. Containers lists them all, and the fields at the top summarize them for the columns of kubectl:
+//
+//   - Size, Recommended and Mode are those of the main container. The mode says which changes Tidemark may apply.
+//   - State, Message and the conditions are those of the container that most needs attention (foremost).
+//
+// before is the status in the cluster. A condition that has not changed keeps its time from there.
 func newStatus(containers []*container, before status) status {
 	foremost := slices.MaxFunc(containers, func(a, b *container) int { return cmp.Compare(a.attentionRank(), b.attentionRank()) })
 	s := status{State: foremost.State, Message: foremost.Message, Mode: containers[0].Mode.CPU, CheckTime: before.CheckTime}

@@ -10,10 +10,18 @@ import (
 )
 
 // This file groups the server's recommendations by workload. The server has one recommendation for each service, which is one container of
-// a workload. A Sizing, the custom resource that teams read, shows all containers of the workload together.
+// a workload. The type container holds one such recommendation. A Sizing, the custom resource that teams read, shows all containers of the
+// workload together.
+//
+// Two goroutines share this state. The watch on the server calls set and remove, and queues the Sizings that they return. The controller
+// that writes Sizings then takes a copy of the workload with get, and reports back with recordShown and recordOverwritten.
+//
+// The controller saves writes: it works through a queue, and leaves a small difference for a routine write some hours later. set makes two
+// separate exceptions. urgentUntil moves a Sizing to the front of the queue. needsExact has even a small difference written.
 
-// urgentFor is how long a Sizing has priority in the write queue after an OOM kill, or after an update during a rescue (an urgent
-// scale-up). The update that ends the rescue counts too, so that the end is shown as quickly as the beginning.
+// urgentFor is how long a Sizing has priority in the write queue. It gets priority after an OOM kill, and after each update while one of
+// its containers needs an urgent scale-up (container.isUrgent). The update that ends this need counts too, so that the end is shown as
+// quickly as the beginning.
 const urgentFor = time.Minute
 
 // workloads holds the latest recommendations, by the namespace and the name of their Sizing. It is safe for concurrent use.
@@ -118,7 +126,8 @@ func (ws *workloads) recordShown(key cache.ObjectName, shown workload) {
 	}
 }
 
-// recordOverwritten notes that a version of a Sizing is no longer the one in the cluster.
+// recordOverwritten notes that the controller has just replaced a version of a Sizing. The controller does not write that Sizing again
+// while the informer's cache still has the old version, because the write would meet a conflict.
 func (ws *workloads) recordOverwritten(old *sizing) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()

@@ -34,10 +34,21 @@ import (
 //
 // A cluster may have several installations of Tidemark. A label on each Sizing names the installation that writes it, which is called its
 // writer. The name of this installation is Reporter.Writer.
+//
+// A Sizing goes through these steps, where "stored" always means its copy in the informer's cache:
+//
+//  1. It is queued when a recommendation changes (follow), or when the Sizing itself changes in the cluster (followCluster).
+//  2. If the recommendations or the Sizings have not all been read yet, run sets it aside (postpone). requeuePostponed brings it back.
+//  3. reconcile deletes it if its workload has no recommendation any more.
+//  4. If it has another writer, acquire finds out whether that installation still runs. The Sizing is taken over only if it does not.
+//  5. findOwner finds the workload's object, such as a Deployment. writeMetadata creates or patches the Sizing, with that object as its
+//     owner reference, so that Kubernetes deletes the two together.
+//  6. writeStatus writes the sizes, unless the difference is too small to be worth a write.
+//  7. After an error, recordOutcome queues the Sizing again, with a backoff.
 
 const (
 	sizingsWarning = "writing sizings" // the key of this controller's warning in `tidemark status`
-	// editDelay is how long the writer waits before it undoes a change to a Sizing in the cluster. The change may be right: it may come
+	// editDelay is how long the controller waits before it undoes a change to a Sizing in the cluster. The change may be right: it may come
 	// from another replica that has heard from the server a moment sooner, or from the garbage collector.
 	editDelay = time.Second
 )
@@ -221,8 +232,10 @@ func (s *sizingWriter) run(ctx context.Context) {
 	}
 }
 
-// recordOutcome queues a Sizing again if writing it has failed. It also keeps the warning in `tidemark status` up to date, which names one
-// failing Sizing at a time.
+// recordOutcome queues a Sizing again if writing it has failed. It also keeps the warning in `tidemark status` up to date.
+//
+// There is only one warning, however many Sizings fail. The first Sizing with a lasting error becomes warnedOf, and only its own later
+// attempts update or clear the warning. Once the warning is cleared, the next Sizing that fails becomes warnedOf.
 func (s *sizingWriter) recordOutcome(ctx context.Context, key cache.ObjectName, err error) {
 	if err == nil {
 		s.backoff.Forget(key)
@@ -274,6 +287,8 @@ func (s *sizingWriter) reconcile(ctx context.Context, key cache.ObjectName) erro
 	if err != nil && !errors.Is(err, errNoWorkload) {
 		return err
 	}
+	// If the workload was not found, owner is empty and no container belongs to it. The Sizing is then deleted, and errNoWorkload makes the
+	// controller look again later.
 	containers := containersOf(owner, w)
 	if len(containers) == 0 {
 		return cmp.Or(s.deleteOwn(ctx, stored), errNoWorkload)
@@ -292,8 +307,13 @@ func (s *sizingWriter) deleteOwn(ctx context.Context, stored *sizing) error {
 	return s.client.Namespace(stored.key.Namespace).Delete(ctx, stored.key.Name, *metav1.NewRVDeletionPrecondition(stored.version))
 }
 
-// acquire reports whether this installation may write a Sizing. A Sizing of another installation is left alone for as long as that
-// installation runs. If that is not known, acquire asks by adding an annotation, which a running writer removes within answerTime.
+// acquire reports whether this installation may write a Sizing. For a Sizing of another installation, that depends on what is known of that
+// installation:
+//
+//   - writerUnknown: acquire asks whether it runs, by adding an annotation. A running writer answers by removing the annotation.
+//   - writerAsked: it still has time to answer (answerTime), so the Sizing has to wait.
+//   - writerRunning: it has answered. The Sizing is left alone, and the error tells the user of the conflict.
+//   - writerGone: it has not answered in time, so the Sizing may be taken over.
 func (s *sizingWriter) acquire(ctx context.Context, stored *sizing) (mayWrite bool, err error) {
 	if stored == nil || stored.writer == "" || stored.writer == s.Writer {
 		return true, nil
@@ -373,8 +393,12 @@ func (s *sizingWriter) patchMetadata(ctx context.Context, stored *sizing, metada
 	return readSizing(patched), nil
 }
 
-// writeStatus writes the status at once if a person would notice the difference. Otherwise it waits for the Sizing's routine refresh, some
-// hours later.
+// writeStatus writes the status at once if a person would notice the difference. Otherwise the write waits for the Sizing's routine
+// refresh, which is due every few hours. It waits if the status is exactly right (isSame), or if all of these hold:
+//
+//   - Nobody else has changed or removed a part of the status (isIntact).
+//   - Each container differs only a little from what is shown, such as by a slightly different recommendation (isNear).
+//   - The team has not just changed a setting, whose exact effect it would look for (needsExact). recordShown clears that flag.
 func (s *sizingWriter) writeStatus(ctx context.Context, stored *sizing, w workload, containers []*container) error {
 	next := newStatus(containers, stored.status)
 	isSame := reflect.DeepEqual(next, stored.status)
@@ -385,7 +409,7 @@ func (s *sizingWriter) writeStatus(ctx context.Context, stored *sizing, w worklo
 	isNear := slices.EqualFunc(containers, stored.status.Containers, func(c *container, shown containerStatus) bool {
 		return !c.differsNoticeably(shown)
 	})
-	mayWait := isIntact && isNear && !w.needsExact // needsExact is set after a team has changed a setting.
+	mayWait := isIntact && isNear && !w.needsExact
 	if left := stored.untilRefresh(); left > 0 && (isSame || mayWait) {
 		s.queue.AddAfter(stored.key, left)
 		return nil
@@ -398,6 +422,7 @@ func (s *sizingWriter) writeStatus(ctx context.Context, stored *sizing, w worklo
 	if err != nil {
 		return err
 	}
+	// Remember the replaced version, by which reconcile recognizes that the cache has not seen this write yet.
 	if written.GetResourceVersion() != stored.version { // A write that changes nothing keeps the version.
 		s.workloads.recordOverwritten(stored)
 	}

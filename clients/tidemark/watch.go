@@ -23,9 +23,17 @@ import (
 // This file turns the server's stream of recommendations into an iterator that survives lost connections. There is one recommendation for
 // each service, which is one container of a workload, and its revision is a number that grows with every change.
 //
-// A stream begins with a snapshot of all recommendations or, given a resume token, with the changes since an earlier stream. The message
-// Synced marks the end of that part. The client remembers the revision of each service that it has yielded, so that it can skip repeats and
-// notice which services a new snapshot lacks.
+// The four Watch methods differ only in their arguments, and all end in WatchCovering. That opens one gRPC stream after the other, while
+// the type watch keeps the state between them. A stream has these parts:
+//
+//  1. It catches up. Given the resume token of an earlier stream, the server may send only the changes since then. Otherwise it sends
+//     SnapshotBegin, and then all recommendations.
+//  2. The message Synced says that it has caught up, and has the next resume token.
+//  3. Changes follow as they happen, until the stream breaks. The caller then gets one Interrupted event, and a Synced event once a new
+//     stream has caught up.
+//
+// The client remembers the revision of each service that it has yielded, so a new snapshot yields only the differences. Suppose that it
+// knows a and b at revision 5, and c at revision 6. If a snapshot has a at 5 and b at 7, the caller gets b, and then c as Removed.
 
 // maxSilence is how long a stream may receive nothing. The server sends a message every ten seconds.
 const maxSilence = 30 * time.Second
@@ -59,9 +67,11 @@ func (c *Client) Watch(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2
 
 // WatchWithRestarts is like Watch, for a caller that respects Recommendation.NeedsRestart or that applies nothing.
 //
-// The caller of Watch might restart pods to apply any change. So Watch leaves out two changes that are not always worth a restart: a
-// scale-down that needs one, and the temporary CPU of Kubernetes workloads, which is extra CPU for a surge of load. WatchWithRestarts
-// includes both.
+// Watch has to assume that its caller restarts pods to apply any change. So it leaves out two changes that are not always worth a restart,
+// and WatchWithRestarts includes both:
+//
+//   - A scale-down that cannot be applied without a restart.
+//   - Temporary CPU for a Kubernetes workload, which is extra CPU for a surge of load.
 func (c *Client) WatchWithRestarts(ctx context.Context, filter *tidemarkv1.Filter) iter.Seq2[Event, error] {
 	return c.WatchWith(ctx, &tidemarkv1.WatchRecommendationsRequest{Filter: filter, HeedsNeedsRestart: true})
 }
@@ -178,9 +188,11 @@ func (w *watch) stream(ctx context.Context) iter.Seq2[Event, error] {
 					return
 				}
 			}
+			// The stream has caught up. Only from now on may a change of the coverage end it.
 			if message.GetSynced() != nil && !synced {
 				go w.renewForCoverage(ctx, request.GetCoverage(), cancel)
-				// A stream that was only reopened for a new coverage is no interruption for the caller, who gets no second Synced event.
+				// The caller gets a Synced event for the first stream, and after an interruption. It gets none for a stream that was only
+				// reopened to send a new coverage, because it was not told that the previous stream had ended.
 				isNews := !w.wasSynced || w.interrupted
 				synced, w.wasSynced, w.interrupted = true, true, false
 				w.delays.Reset()
@@ -240,6 +252,7 @@ func (w *watch) receive(message *tidemarkv1.WatchRecommendationsResponse) []Even
 		return w.remove(event.Removed)
 
 	case *tidemarkv1.WatchRecommendationsResponse_SnapshotBegin:
+		// Every known service counts as missing until the snapshot names it. Those that are still missing at Synced have been removed.
 		w.missing = maps.Clone(w.revisions)
 
 	case *tidemarkv1.WatchRecommendationsResponse_Synced:

@@ -61,13 +61,16 @@ func (f *clientFlags) forEach(ctx context.Context, services []string, call func(
 	})
 }
 
-// withSuggestion adds the service that was probably meant to an error about an unknown one.
+// withSuggestion adds the service that was probably meant to an error about an unknown one. A service is named tenant/name, where the
+// tenant is by default its namespace. There are two cases:
+//
+//   - The tenant is missing, as in "db". Up to three services of that name are suggested, such as shop/db and prod/db.
+//   - The tenant is given, as in "shop/ordres". The most similar name in that tenant is suggested, such as shop/orders.
 func withSuggestion(ctx context.Context, client *tidemark.Client, service string, err error) error {
 	if status.Code(err) != codes.NotFound {
 		return err
 	}
-	// A service is named tenant/name, where the tenant is by default its namespace. For "db", the services of that name in all tenants are
-	// suggested, because a pattern without a slash matches only the name. For "shop/bd", the most similar name in shop is suggested.
+	// List the candidates. A pattern without a slash, such as "db", matches that name in all tenants.
 	pattern := service
 	tenant, name, hasTenant := strings.Cut(service, "/")
 	if hasTenant {

@@ -19,9 +19,20 @@ import (
 )
 
 // This file formats recommendations for the tables of list, get, watch and savings. A recommendation is for one service, which is a
-// container of a workload, and has several sizes. The current size is what the service has, and the recommended size is what it should
-// have. The target is the part of that change to apply now, so a recommended size that is not the target is held back. A provisional size
-// is an estimate that is never applied, such as for a service that is too new to be scaled down. An amount of 0 means that it is not set.
+// container of a workload. It has several sizes, in each of which an amount of 0 is not set:
+//
+//   - Current is what the service has.
+//   - Need is what its usage calls for, before bounds and rounding.
+//   - Recommended is what it should have.
+//   - Target is what to apply now. If it stays at Current although Recommended differs, the change is "held back".
+//   - Provisional is an estimate that is never applied, such as for a service that is too new to be scaled down.
+//
+// For a service with 4 cores, the cell for CPU is one of these:
+//
+//   - "4": nothing should change.
+//   - "4→2": the target is 2.
+//   - "4→(2)": 2 is recommended, but held back.
+//   - "4→(~2)": 2 is only provisional.
 
 var recommendationColumns = []column[*tidemarkv1.Recommendation]{
 	{"SERVICE", (*tidemarkv1.Recommendation).GetService},
@@ -66,11 +77,15 @@ func formatState(r *tidemarkv1.Recommendation) string {
 	return cmp.Or(r.GetSummary().GetState(), "GONE")
 }
 
-// formatAgentRefusal returns the message with which an agent, the program that applies recommendations, has refused or deferred the present
-// target or a part of it. It also returns a message that says that a replica is missing or cannot get its size. Otherwise it returns a
-// dash.
+// formatAgentRefusal returns the message of the agent, the program that applies recommendations, if its last report tells of a problem.
+// Otherwise it returns a dash. There are two kinds of problem:
+//
+//   - A replica is missing, or cannot get the size that the service has.
+//   - The agent has not applied the target, or only a part of it. That counts only if the report is about the present version (revision) of
+//     the recommendation.
 func formatAgentRefusal(r *tidemarkv1.Recommendation) string {
-	report := model.AsReported(r.GetScalingReport()) // with the agent's own outcome, which the server may have overruled
+	// If the server has overruled the outcome "applied", this restores what the agent has sent.
+	report := model.AsReported(r.GetScalingReport())
 	if model.LacksReplicas(r) {
 		return orDash(report.GetMessage())
 	}
@@ -120,8 +135,12 @@ func formatChangeOrHeld(r *tidemarkv1.Recommendation, resource size.Resource) st
 	return text
 }
 
-// formatCPU is like formatChangeOrHeld. It marks temporary CPU, which a service gets only for a surge of load, and adds the limit if that
-// changes without the request. The cell has no spaces: "1→2,temporary", "500m,limit:1→2,temporary".
+// formatCPU is like formatChangeOrHeld, but also shows temporary CPU, which a service gets only for a surge of load. That CPU may be in the
+// request, in the limit, or in both. The cell has no spaces:
+//
+//   - "1→2,temporary": a part of the target's request is temporary.
+//   - "500m,limit:1→2,temporary": the request stays at 500m, and the limit rises for the surge.
+//   - "500m,limit:2→1": the limit falls back after the surge.
 func formatCPU(r *tidemarkv1.Recommendation) string {
 	text, lasting := formatChangeOrHeld(r, size.CPU), model.Lasting(r) // lasting is r without the temporary CPU.
 	request, limit := r.GetTarget().GetCpuMillis(), r.GetTargetLimits().GetCpuMillis()
@@ -137,8 +156,8 @@ func formatCPU(r *tidemarkv1.Recommendation) string {
 	return text
 }
 
-// heldAmount formats a recommended or provisional amount that is held back. It returns "" if there is none, or if the target changes the
-// resource.
+// heldAmount formats the amount that a table shows in parentheses. That is the recommended amount if it differs from the current one, or
+// else the provisional amount. It returns "" if neither differs, or if the target changes the resource.
 func heldAmount(r *tidemarkv1.Recommendation, resource size.Resource) (text string, isProvisional bool) {
 	current := model.SizeFromAPI(r.GetCurrent()).Get(resource)
 	differs := func(s *tidemarkv1.Size) bool { return cmp.Or(model.SizeFromAPI(s).Get(resource), current) != current }
@@ -173,7 +192,8 @@ func (l *legend) print(notes notes) {
 	}
 }
 
-// formatEstimate formats the current amount of a resource, and the recommended or provisional one if that differs: "4→2", "4→~2".
+// formatEstimate is for the table of savings, which has no target. It formats the current amount of a resource, and the recommended or
+// provisional one if that differs: "4→2", "4→~2".
 func formatEstimate(s savings.Sized, resource size.Resource) string {
 	r := &tidemarkv1.Recommendation{Current: s.GetCurrent(), Recommended: s.GetRecommended(), Provisional: s.GetProvisional()}
 	if amount, _ := heldAmount(r, resource); amount != "" {

@@ -18,7 +18,14 @@ import (
 )
 
 // This file reads flags from YAML config files, in which each key is the long name of a flag. kong is the library that parses the command
-// line.
+// line. A flag gets its value from the first of these that has one: the command line, the environment, the file that --config names, the
+// default config file, and the flag's default.
+//
+// There are two phases. Once kong knows the command, load reads both files into config.settings. kong then calls Resolve for each flag of
+// that command that is not on the command line.
+//
+// All commands share the files and the environment, and several commands may have a flag of the same name. So a key is an error only if no
+// command has such a flag. A value that suits only another command's flag is ignored (isForOtherCommand).
 
 // One config file serves all commands, and each command ignores the flags that it does not have. Somebody could thus set a client's flag
 // such as tls, and believe that it protects a server. So a command that listens on a port warns when it ignores a security flag.
@@ -53,8 +60,10 @@ func (c *config) load(ctx *kong.Context) error {
 	c.flags, c.settings = map[string][]*kong.Flag{}, map[string]setting{}
 	c.addFlags(ctx.Model.Node)
 	serves := slices.Contains(servingCommands, ctx.Command())
-	// A missing default file is normal, and a client also ignores one that it may not read. A serving command must not start without the
-	// security settings of a file that exists. If even Stat fails, it is unknown whether there is a file, so there is only a warning.
+	// A missing default file is normal. What happens if permission to read it is denied depends on the command:
+	//   - A client ignores the file.
+	//   - A command that listens on a port (serves) fails, because it must not start without the file's security settings.
+	//   - If even Stat fails, it is unknown whether there is a file. Such a command then only warns.
 	switch err := c.read(defaultConfigFile()); {
 	case serves && errors.Is(err, fs.ErrPermission):
 		if _, statErr := os.Stat(defaultConfigFile()); statErr == nil {

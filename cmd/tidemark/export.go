@@ -109,17 +109,22 @@ func (c *exportCmd) checkWriteFlags(command *kong.Context) error {
 	return nil
 }
 
-// chooseSource decides whether the export asks a server or makes a scan. Only a Prometheus that is typed on the command line selects a
-// scan. A Prometheus URL (c.URL) in the environment or in a config file is probably meant for `tidemark source prometheus`. It is dropped,
-// because a scan would ignore the server's policy, and the holds by which people have stopped the changes of a service.
+// chooseSource decides whether the export asks a server or makes a scan. It makes a scan only if --prometheus-url or --prometheus-service
+// is typed on the command line (isTyped). The decision is kept in c.URL and c.Service, the values of those two flags: withSource asks the
+// server if both are empty.
+//
+// A Prometheus URL may also come from the environment or a config file. It is then probably meant for `tidemark source prometheus`, and is
+// dropped. A scan that nobody has asked for would be harmful: it knows neither the server's policy, nor for which services people have
+// stopped all changes.
 func (c *exportCmd) chooseSource(command *kong.Context) error {
 	given := slices.DeleteFunc([]string{"server", "prometheus-url", "prometheus-service"}, func(flag string) bool { return !isTyped(command, flag) })
 	if len(given) > 1 {
 		return fmt.Errorf("--%s cannot be combined with --%s: export either asks a server or makes a scan", given[0], given[1])
 	}
 	if len(given) == 1 && given[0] != "server" {
-		return c.chooseCluster(command)
+		return c.chooseCluster(command) // A scan. This only resolves conflicts between the flags that say where Prometheus is.
 	}
+	// The server is asked, so the flags that only a scan uses are refused.
 	c.URL = nil
 	for _, flag := range command.Flags() {
 		if flag.Name == "engine" && c.Write != "" {

@@ -22,9 +22,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// historyCmd is `tidemark history`. For one service (a container of a workload), it lists resizes, signals (events such as an OOM kill),
-// the reports of the agents that apply recommendations, and overrides. An override is a person's decision: a hold stops all changes, and a
-// pin sets a size. For a pattern, it lists the resizes of all matching services.
+// historyCmd is `tidemark history`. For a pattern such as shop/*, it lists the resizes of all matching services (printResizes). A service
+// is one container of a workload. For a single service, it merges four lists from the server into one table by time (printEvents):
+//
+//   - Overrides, which are people's decisions: a hold stops all changes, and a pin sets a size (overrideEvents).
+//   - Signals, which are incidents such as an OOM kill (signalEvents).
+//   - Resizes (resizeEvents).
+//   - Reports of the agents, the programs that apply recommendations (reportEvents).
 type historyCmd struct {
 	Service string        `arg:"" placeholder:"TENANT/NAME" help:"A service, such as prod/orders-db, a pattern such as 'shop/*', or '*' for all."`
 	Since   moment        `env:"-" config:"-" placeholder:"TIME" help:"Where to begin, in place of --period: a time, or a duration before now such as 1h."`
@@ -45,7 +49,7 @@ Examples:
   tidemark history 'shop/*' --since 1h`
 }
 
-// event is one line of a history.
+// event is one row of the table. kind is the word in the column EVENT, such as "resize", "signal" or "decision".
 type event struct {
 	time            time.Time
 	kind, who, what string
@@ -81,9 +85,12 @@ func (c *historyCmd) period() (time.Duration, error) {
 	}
 }
 
-// isPattern reports whether a text is a pattern, as opposed to the name of one service. A text such as "shop/*" matches itself, so as a
-// pattern it also finds a service of that very name. "db[0]" does not: as a pattern, it matches only "db0". Such a text counts as a name if
-// the server has a service of that name.
+// isPattern reports whether a text is a pattern, as opposed to the name of one service. The difficulty is that a name may itself contain
+// wildcard characters:
+//
+//   - "shop/db" has none, so it is a name.
+//   - "shop/*" is a pattern. Even a service with exactly that name would be found, because the pattern matches its own text.
+//   - "db[0]" as a pattern matches only "db0", and would miss a service named "db[0]". So it is a name if the server has such a service.
 func isPattern(ctx context.Context, client *tidemark.Client, text string) bool {
 	if !strings.ContainsAny(text, nameglob.Wildcards) {
 		return false
@@ -178,7 +185,11 @@ func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, 
 	return nil
 }
 
-// overrideEvents returns events for each hold and pin: its creation, its start if that was later, and its release or end.
+// overrideEvents returns up to three events for each hold and pin:
+//
+//   - Its creation, which is a "decision".
+//   - Its release by a person, which is a "decision" too. Without a release, there is an "end" if its end time has passed.
+//   - Its "start", if it was made to begin later and has begun.
 func overrideEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	for _, o := range history.GetOverrides() {
 		created, start, what := o.GetCreated().GetSignTime().AsTime(), o.GetStartTime().AsTime(), describeKind(o)
@@ -230,7 +241,10 @@ func signalEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 }
 
 // reportEvents returns events for the replicas that agents have moved, and for the changes that they could not apply. The changes that they
-// did apply are listed as resizes. An agent repeats a refusal for each new version of the recommendation, but it is listed only once.
+// did apply are left out, because they are listed as resizes.
+//
+// An agent repeats a refusal for each new version of the recommendation. The same refusal is listed again only if a change was applied, or
+// another refusal was listed, in between.
 func reportEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	var last string // the refusal that was listed last, unless a change was applied since
 	for _, report := range history.GetReports() {

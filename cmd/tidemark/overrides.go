@@ -124,7 +124,13 @@ func printOverrides(out io.Writer, overrides []*tidemarkv1.Override, total int) 
 	}
 }
 
-// printResult prints the overrides that a command has created or ended, and their effects on the services.
+// printResult prints the server's answer to the commands hold, pin, undo and release. It has three parts:
+//
+//  1. The overrides that were created or ended, each on a line. More than maxDescribed are summarized in one line (printCounts).
+//  2. The effects, which say what now happens to the size of each service (printEffects).
+//  3. Warnings that concern all these services.
+//
+// The answer lists only the first overrides and effects, so its totals may be larger than its lists.
 func printResult(out io.Writer, result *tidemarkv1.OverrideResult) {
 	overrides := result.GetOverrides()
 	if len(overrides) > maxDescribed {
@@ -178,8 +184,11 @@ func printCounts(out io.Writer, result *tidemarkv1.OverrideResult) {
 	printLine(out, "Each of %d services is %s%s.", result.GetTotalOverrides(), what, strings.TrimPrefix(describeOwn(first), describeKind(first)))
 }
 
-// printEffects prints what happens to each service. If there are many, it names only two kinds: those whose target (the size to apply now)
-// changes, and those for which an obstacle keeps the override from taking effect. A line with counts then follows.
+// printEffects prints what an override, or its release, does to each service. An effect says whether the service's target changes, which is
+// the size to apply now. It also lists obstacles, which keep a change from being applied.
+//
+// Up to maxDescribed services are all listed. If there are more (isBrief), only those with a new target or with obstacles are, and a last
+// line has the counts: "Of 40 services, the target changes for 2 and stays for 38."
 func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
 	isBrief := result.GetTotalServices() > maxDescribed
 	// A person who pins a service needs to know the obstacles. After a release, nearly every service has some obstacle to its next change,
@@ -210,6 +219,7 @@ func printEffects(out io.Writer, result *tidemarkv1.OverrideResult) {
 	if changed > printed {
 		counts += fmt.Sprintf(" The first %d are listed.", printed)
 	}
+	// For a release, the server examines only a limited number of services.
 	if rest := total - changed - unchanged; rest > 0 {
 		counts += fmt.Sprintf(" The other %d were not examined.", rest)
 	}

@@ -94,9 +94,14 @@ func (c *policyExplainCmd) labels() map[string]string {
 	return labels
 }
 
-// Run prints which policy the service gets, and a row for each of its values. The name is first looked up as that of a main container. A
-// name such as shop/db:proxy is then looked up again as a sidecar. Both results are printed, because a service outside Kubernetes may have
-// a colon in its own name.
+// Run prints which policy the service gets, and a row for each of the policy's values. It asks no server. Policies select services by their
+// names and labels, and the flags supply those.
+//
+// A main container and a sidecar are looked up by different methods of policy.Set. For each there are three: For... returns the policy,
+// Explain... its values with their origins, and ...TeamSettings the outcome of the team's annotations.
+//
+// A name such as shop/db:proxy normally means the sidecar proxy of shop/db. But a service outside Kubernetes may have a colon in its own
+// name. So the whole name is first looked up as a main container, and that policy is mentioned in one line. The rest is about the sidecar.
 func (c *policyExplainCmd) Run(stdout io.Writer, notes notes) error {
 	set, err := policy.Load(c.Policy, c.DefaultMode)
 	if err != nil {
@@ -111,6 +116,7 @@ func (c *policyExplainCmd) Run(stdout io.Writer, notes notes) error {
 	main, container, isSidecar := strings.Cut(c.Service, ":")
 	if isSidecar {
 		printLine(stdout, "This assumes that %s is a sidecar of %s. Any other service of that name has the policy %s.", container, main, found.Name)
+		// A sidecar inherits some values from the policy of its main container. The lookup takes that container's name from a label.
 		withMain := map[string]string{labelname.MainContainer: c.Container}
 		maps.Copy(withMain, labels)
 		found, values = set.ForSidecar(main, container, withMain), set.ExplainSidecar(main, container, withMain)

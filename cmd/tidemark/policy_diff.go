@@ -25,6 +25,9 @@ import (
 
 // policyDiffCmd is `tidemark policy diff`. A policy file has the settings by which Tidemark sizes services (containers of workloads). The
 // command computes the size of each service under the present file and under a new one, and prints the differences. It changes nothing.
+//
+// The command may call the server twice, and can do without it each time. baseline fetches the present file, unless --policy names one.
+// compare has the sizes computed from the usage that is stored in the database, ClickHouse.
 type policyDiffCmd struct {
 	File        string           `arg:"" help:"New policy file, or - for standard input."`
 	Policy      string           `placeholder:"FILE" help:"Policy file to compare with. By default the server's policy, or the built-in one if no server provides it."`
@@ -89,8 +92,9 @@ func readPolicyFile(name string, defaultMode recommender.Mode) (policyFile, erro
 	return policyFile{set, name, content}, err
 }
 
-// compare asks the server to make the comparison. It reads ClickHouse itself if the flags name another address or database than the
-// default, or if the call to the server fails.
+// compare computes the differences between two policy files. Normally the server does that (whatif.Ask). This process reads ClickHouse and
+// computes them itself (whatif.Compare) in two cases: the flags name another ClickHouse than the default one, or the call to the server has
+// failed.
 func (c *policyDiffCmd) compare(ctx context.Context, before, after policyFile, progress func(batch, total int)) (diff *whatif.Diff, err error) {
 	var serverErr error
 	hasDefaultClickHouse := slices.Equal(c.ClickHouse.Addr, []string{"localhost:9000"}) && c.ClickHouse.Database == "tidemark"

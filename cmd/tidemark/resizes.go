@@ -41,9 +41,11 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 	return events
 }
 
-// whoNeededCPU returns a sentence on why a service has lost temporary CPU, or "" for any other change. The agent, which resizes the pods,
-// takes that CPU back by itself if another pod needs the room. The service still wants the CPU, so at about the same time the agent reports
-// the other pod as a constraint, which is what keeps it from applying a recommendation.
+// whoNeededCPU returns a sentence on why a service has lost temporary CPU, or "" for any other change.
+//
+// The agent, which resizes the pods, takes temporary CPU back by itself if another pod needs the room. The resize does not record which pod
+// that was. But the server still recommends the CPU, so the agent reports why it cannot apply that recommendation. Such a report has a
+// constraint, and its message names the other pod. whoNeededCPU looks for one from about the time of the resize.
 func whoNeededCPU(p *tidemarkv1.SizePoint, reports []*tidemarkv1.ScalingReport) string {
 	const before, after = 10 * time.Second, 2 * time.Minute // how far from the resize that report may be
 	isGivenBack := slices.ContainsFunc(p.GetChanges(), func(c *tidemarkv1.ResourceChange) bool { return c.GetCause() == reason.CPUGivenBack })
@@ -72,8 +74,9 @@ func describeResize(resize *tidemarkv1.Resize) event {
 
 // describeAuthors names those who have changed the resources of a size.
 func describeAuthors(p *tidemarkv1.SizePoint) string {
-	// The origin says who has set the size in the cluster, and the author who has chosen the amount. They differ if the workload's owner
-	// has put Tidemark's recommendation into a manifest.
+	// Two fields together give the name. A change's author says who has chosen the amount. The size's origin says who has set it in the
+	// cluster. For example, a team (the workload's owner) may copy Tidemark's recommendation into its manifest. The author is then
+	// Tidemark, and the origin is the owner.
 	isSetByOwner := p.GetOrigin() == tidemarkv1.SizeOrigin_SIZE_ORIGIN_OWNER
 	var names []string
 	for _, change := range p.GetChanges() {

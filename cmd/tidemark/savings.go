@@ -29,8 +29,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// savingsCmd is `tidemark savings`, which compares the requests of services (containers of workloads) with their usage and their
-// recommended sizes. With --for, it shows instead what following the recommendations would have saved in the past.
+// savingsCmd is `tidemark savings`, which prints one of two reports on services (containers of workloads):
+//
+//   - By default, it compares their present requests with their peak usage and their recommended sizes (savingsColumns).
+//   - With --for, it looks at the past (pastColumns, printPast). FREED is how much more than recommended a service had on average, and
+//     ADDED how much it lacked. SOONER is how long its changes were made after they had been recommended.
+//
+// Both reports are printed by print, except as CSV, which needs other calls to the server (printCSV).
 type savingsCmd struct {
 	filterFlags
 	groupByFlag
@@ -77,8 +82,14 @@ func (c *savingsCmd) Run(ctx context.Context, command *kong.Context, stdout io.W
 	})
 }
 
-// print prints every format but CSV. It makes two calls: SearchServices only for its breakdown, which has the sums of all requests, and
-// GetSavings for the rows and the node pools.
+// print prints every format but CSV. As text, the report has these parts:
+//
+//  1. A paragraph with the main result (report.Lead).
+//  2. The table of the services with the largest differences.
+//  3. The breakdown, which sums all requests by namespace or by --group-by. With --for, the totals of the past take its place.
+//  4. The estimated cost of each node pool (printBill).
+//
+// The breakdown comes from SearchServices, which is called only for that. Everything else comes from GetSavings.
 func (c *savingsCmd) print(
 	ctx context.Context, client *tidemark.Client, request *tidemarkv1.GetSavingsRequest, rows *printer[*tidemarkv1.ServiceSavings], stdout io.Writer,
 ) error {
@@ -178,7 +189,12 @@ func (c *savingsCmd) csvLimit(command *kong.Context) int {
 	return math.MaxInt
 }
 
-// printCSV prints the services of the table, in its order. It reads them by a search, as GetSavings has only one page.
+// printCSV prints the same services as the table, in the same order. GetSavings returns only one page, so printCSV reads all pages of a
+// search, and sorts the services itself.
+//
+// The server averages past savings over the time that a page covers, which is shorter for a page of only new services. To make the rows
+// comparable, printCSV converts all averages to the longest time of any page. If that is 8 days, 4 cores on a page that covers 2 days
+// become 1 core.
 func (c *savingsCmd) printCSV(
 	ctx context.Context, client tidemarkv1.FleetServiceClient, filter *tidemarkv1.Filter, limit int, stdout io.Writer, notes notes,
 ) error {
@@ -210,8 +226,7 @@ func (c *savingsCmd) printCSV(
 	}
 	writer := fleetcsv.NewWriter(stdout, currency, min(covered, time.Duration(c.For)))
 	for _, r := range savings.Largest(rows, limit) {
-		// The amounts are averages over the time that their page covers, which is shorter for a page of new services. They are scaled to
-		// the longest time, so that all rows are comparable.
+		// Convert the averages to the longest time.
 		if past := r.service.GetPast(); past != nil {
 			share := float64(r.covered) / float64(covered)
 			past.Saved, past.Added = scaleResources(past.GetSaved(), share), scaleResources(past.GetAdded(), share)

@@ -17,9 +17,16 @@ import (
 	"github.com/tidemark-project/tidemark/storage/engine/datadir"
 )
 
-// This file connects commands such as sql and backup to ClickHouse. That may be a separate server, the ClickHouse that is embedded in a
-// running `tidemark up`, or the data directory of a stopped one. Below, "up" means that command, which runs all of Tidemark in one process,
-// and "engine" the embedded ClickHouse. kong is the library that parses the command line.
+// This file connects commands to the database, ClickHouse. That is either a separate server, or is embedded in `tidemark up`, the command
+// that runs all of Tidemark in one process. Below, "up" means that command, and "engine" the embedded ClickHouse. up keeps the engine's
+// files in a data directory (--data). While it runs, it locks that directory, and leaves the engine's address and password there.
+//
+// A command has one of two sets of flags:
+//
+//   - clickhouseFlags only connect to a ClickHouse that is running. They use the directory just to find the address and the password.
+//   - targetFlags, for sql and backup, can also start an engine of their own on the directory of a stopped up.
+//
+// kong is the library that parses the command line.
 
 // defaultData is the default of --data in up.
 const defaultData = "tidemark-data"
@@ -62,9 +69,11 @@ func isTyped(command *kong.Context, name string) bool {
 	return slices.ContainsFunc(command.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == name && !p.Resolved })
 }
 
-// withTables connects to the tables and calls use. There are three cases. Without a data directory, it connects to the address in the
-// flags. If a running up has locked the directory, it connects to the engine of that process. Otherwise it runs an engine on the directory
-// until use returns.
+// withTables connects to the tables and calls use. There are three cases:
+//
+//  1. There is no data directory, or an address takes precedence over it. It connects to --clickhouse-addr, or else to --clickhouse-listen.
+//  2. A running up has locked the directory. It connects to the engine of that process (withRunning).
+//  3. Nobody has locked the directory. It runs an engine there, on a free port and with a random password, until use returns.
 func (f *targetFlags) withTables(ctx context.Context, command *kong.Context, logger *slog.Logger, use func(*clickhouse.DB) error) error {
 	f.FindPassword = datadir.Dir(cmp.Or(f.Data, defaultData)).PasswordFor
 	hasAddress := len(f.Addr) > 0 || isTyped(command, "clickhouse-listen")

@@ -91,7 +91,11 @@ func (*upCmd) BeforeReset(command *kong.Context) error {
 	return errors.New("there is no flag --clickhouse-addr")
 }
 
-// Run checks all settings, and then runs until it is stopped.
+// Run checks all settings, and then runs until it is stopped. The steps are:
+//
+//  1. It creates the server and the sources without starting them, so that wrong settings fail before ClickHouse starts.
+//  2. It locks the data directory, and starts the embedded ClickHouse. With --clickhouse-addr, this step is skipped.
+//  3. The closure run connects to ClickHouse, creates the tables, and starts the server and then the sources.
 func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) error {
 	if err := c.check(); err != nil {
 		return err
@@ -101,13 +105,13 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	}
 	metrics := prometheus.NewRegistry()
 	c.Server.Version, c.Server.Metrics = version, metrics
-	// The server is created first, so that wrong settings fail before ClickHouse starts. It gets this empty wrapper, into which run puts
-	// the connection once ClickHouse's address is known.
+	// The server needs a database now, but there is no connection before step 3. So it gets this empty wrapper, which run fills in.
 	var tables struct{ *clickhouse.DB }
 	s, err := server.New(c.Server, &tables, logger)
 	if err != nil {
 		return err
 	}
+	// The sources call the server inside this process (DialLocal), and their metrics are served together with its own.
 	client := clientFlags{Server: c.Server.Listen, dial: s.DialLocal}
 	sources, err := c.loadSources(client, monitorFlags{shared: metrics}, stdout, logger)
 	if err != nil {
@@ -147,8 +151,8 @@ func (c *upCmd) Run(ctx context.Context, stdout io.Writer, logger *slog.Logger) 
 	return c.engine().serve(ctx, "--clickhouse-listen", logger, func(ctx context.Context, address string) error {
 		defer claim.WithdrawPassword() // Once ClickHouse has stopped, anybody could listen at its address and collect the password.
 		c.Addr = []string{address}
-		claim.Announce(address)
-		// Keep the state of the disk up to date in the server's status.
+		claim.Announce(address) // Writes the address into the data directory.
+		// Keep the server's status up to date: a full disk is a problem, and one that is filling up is a warning.
 		go func() {
 			for ctx.Err() == nil {
 				s.SetProblem("disk", c.checkDisk())
@@ -220,7 +224,13 @@ func (c *upCmd) check() error {
 // sourceFunc runs a source of up until the context ends.
 type sourceFunc func(context.Context) error
 
-// loadSources validates the settings of the sources, and returns a function for each. They reach the server through client.
+// loadSources validates the settings of the sources, and returns a function that runs each. It fills in the commands of `tidemark source`
+// with the flags of up. The sources reach the server through client. There are up to four:
+//
+//   - cron asks for evaluations on a schedule. It always runs.
+//   - clickhouse polls for signals, and asks for an evaluation after each. It always runs.
+//   - prometheus copies usage and sizes. It runs with --prometheus-url.
+//   - kubernetes reads the cluster. It runs with --kubernetes, and leaves the usage to prometheus if that runs too.
 func (c *upCmd) loadSources(client clientFlags, monitoring monitorFlags, stdout io.Writer, logger *slog.Logger) ([]sourceFunc, error) {
 	if c.Schedules != "" {
 		if _, err := loadSchedules(c.Schedules); err != nil {
@@ -249,6 +259,8 @@ func (c *upCmd) loadSources(client clientFlags, monitoring monitorFlags, stdout 
 		sources = append(sources, func(ctx context.Context) error {
 			command.Config = c.Config
 			return client.withClient(ctx, func(server *tidemark.Client) error {
+				// This source writes directly to ClickHouse. It still has to ask the server by which node label, if any, a DaemonSet's pods
+				// are divided into pools that are sized separately.
 				source.FindNodeLabels = ingest.Client{Server: server}.FindNodeLabels
 				return command.run(ctx, source, logger)
 			})

@@ -4,6 +4,16 @@
 //
 // A service is one container of a workload with all its replicas. The fleet is the set of all simulated services. The agent is the
 // component that receives recommendations from the server and has them applied.
+//
+// The data goes round in a loop:
+//
+//  1. scrape writes the simulated usage into ClickHouse, the database that `tidemark up` embeds.
+//  2. The server reads it, and computes a recommendation for each service.
+//  3. The agent posts the recommendation to resize, the handler of the platform.
+//  4. resize changes the simulated service, and writes its new size into ClickHouse.
+//
+// Run prepares the fleet, and play starts the server. runScenario then makes services run out of memory or CPU, and waits each time until
+// the loop has scaled them up.
 package demo
 
 import (
@@ -82,10 +92,10 @@ type demo struct {
 	seedRows int64         // how many rows of past usage were written at the start
 	seedTime time.Duration // how long that took
 	result   Result
-	// resizing is held while a service is resized and the incident is told of that. Otherwise the scenario could see the new limit
-	// without the notification, and make the service run out of memory again.
+	// resizing makes two steps of resize appear as one: raising a service's memory limit, and notifying the incident below. Until it is
+	// notified, runOutOfMemory makes the service fail again at each new limit. Without the lock, it could do so between the two steps.
 	resizing sync.Mutex
-	resizes  atomic.Int64
+	resizes  atomic.Int64             // how many resizes the platform has made
 	incident atomic.Pointer[incident] // the service that is out of memory and waits for its scale-up, or nil
 }
 
@@ -183,8 +193,14 @@ func (d *demo) play(ctx context.Context) error {
 	return d.runScenario(ctx)
 }
 
-// runScenario waits until all services have been evaluated. Then one service rejects requests for lack of memory, one runs out of CPU, and
-// others are OOM-killed.
+// runScenario starts the simulated usage, the platform and the agent, and waits until all services have been evaluated. Then it causes
+// three failures, and waits for the scale-up after each:
+//
+//  1. A service rejects requests for lack of memory (runOutOfMemory).
+//  2. A service gets more load than its CPU limit allows (surge).
+//  3. A service is OOM-killed (kill).
+//
+// With Once, the demo ends there. Otherwise another service is OOM-killed every minute (keepKilling).
 func (d *demo) runScenario(ctx context.Context) (err error) {
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -202,7 +218,8 @@ func (d *demo) runScenario(ctx context.Context) (err error) {
 		background.Go(func() { d.cluster.report(ctx, d.tables) })
 	}
 	if !d.Once {
-		// To see missed and replaced runs, pause this process for 45 seconds with kill -STOP and kill -CONT.
+		// This child process asks for evaluations on schedules, much like a CronJob. To see missed and replaced runs of those schedules,
+		// pause it for 45 seconds with kill -STOP and kill -CONT.
 		d.start("schedules", "source", "cron", "--server", d.serverAddress, "--schedules", d.path("schedules.yaml"))
 	}
 
@@ -292,6 +309,7 @@ func (d *demo) resize(response http.ResponseWriter, request *http.Request) {
 	d.resizing.Lock()
 	defer d.resizing.Unlock()
 	d.fleet.Resize(i, row.Size, row.Limits)
+	// If the scenario is waiting for this service to get more memory, this ends the wait.
 	if waiting := d.incident.Load(); waiting != nil {
 		waiting.notify(i, scaleUp{r, received})
 	}

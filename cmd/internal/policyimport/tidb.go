@@ -25,8 +25,24 @@ import (
 // This file imports the TiDB operator's TidbClusterAutoScaler, which the operator last had in its release 1.6.1. That autoscaler adds
 // groups of replicas beside the cluster's own TiKV or TiDB pods, and each group can have another size.
 //
-// TiKV and TiDB each become one policy, which is an entry of Tidemark's policy file. The policy's rule says when replicas are added: by a
-// CPU threshold, or as an external recommender says. Its field groups has a template for each size of replica.
+// TiKV and TiDB (the components) each become one policy, which is an entry of Tidemark's policy file. The policy's rule says when replicas
+// are added: by a CPU threshold (convertRules), or as an external recommender says (convertExternal). Each entry of the autoscaler's
+// resources is one size of replica, and becomes a template in the policy's field groups.
+//
+// The YAML is put together as text. For TiKV in the cluster prod/orders, with a max_threshold of 0.8 and one size, it is:
+//
+//	policies:
+//	  - name: "prod.orders-tikv"
+//	    services: ["prod/orders-tikv"]
+//	    mode: {replicas: enforce}
+//	    rule:
+//	      threshold:
+//	        cpu: {max: 80%, min: 10%}
+//	    groups:
+//	      templates:
+//	        - {name: "large", cpu: 8, max_replicas: 3}
+//	      scale_out_interval: 300s
+//	      scale_in_interval: 500s
 
 type spec struct {
 	Cluster struct {

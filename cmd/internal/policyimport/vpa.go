@@ -20,9 +20,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file converts one VerticalPodAutoscaler into the YAML fields of Tidemark's policies, which are the settings by which it sizes
+// This file converts one VerticalPodAutoscaler (VPA) into the YAML fields of Tidemark's policies, which are the settings by which it sizes
 // containers. There is one policy for each container that the autoscaler names, and one for all other containers. A setting that has no
 // equivalent becomes a note for the user.
+//
+// addVPA is the entry point. The settings are converted as follows, with the VPA's field first:
+//
+//   - updatePolicy becomes mode and disruption, for all containers (readUpdatePolicy).
+//   - minAllowed and maxAllowed become min and max (bounds).
+//   - A container's mode and controlledResources can set the mode of a resource to off (addPolicy).
+//   - startupBoost becomes startup_boost (boostLine).
+//   - controlledValues becomes limits: ratio if limits follow the requests, and otherwise keep (addPolicy).
+//
+// Tidemark has a mode for each resource. enforce applies all changes, up-only only increases, and observe-only and off apply none. The
+// disruption says which pods may be restarted for a change: none, one while another pod serves (rolling), or even the only one (restart).
 
 type vpaSpec struct {
 	TargetRef struct {
@@ -138,8 +149,8 @@ func (i *Importer) addVPA(m manifest) error {
 	return nil
 }
 
-// readUpdatePolicy converts the updatePolicy to modes, which say whether changes are applied, and to a disruption, which says whether pods
-// may be restarted. Its errors begin with the name of a field, so that the caller can prepend the path.
+// readUpdatePolicy sets v.modes and v.disruption from the updatePolicy. Its errors begin with the name of a field, so that the caller can
+// prepend the path.
 func (v *vpaImport) readUpdatePolicy(s *vpaSpec) error {
 	update, mode := s.UpdatePolicy, recommender.ModeEnforce
 	// VPA evicts pods only if there are minReplicas of them, by default two. Rolling likewise restarts a pod only while another one serves,
@@ -241,6 +252,7 @@ func (v *vpaImport) addPolicy(c containerPolicy) error {
 		return fmt.Errorf("%s: controlledValues is %.40q: write RequestsAndLimits or RequestsOnly", c.Name, c.Values)
 	}
 	fields += fmt.Sprintf("    mode: {cpu: %q, memory: %q}\n    limits: %s\n    disruption: %s\n", modes["cpu"], modes["memory"], limits, v.disruption)
+	// The policy is printed later, once for all workloads that have the same container name and the same fields.
 	v.vpas.add(vpaPolicy{c.Name, fields}, v.service)
 	return nil
 }
@@ -293,8 +305,9 @@ func (v *vpaImport) bounds(c containerPolicy) (lines string, err error) {
 		if high > 0 && high < least.Get(r) {
 			return "", fmt.Errorf("minAllowed.%s is above maxAllowed.%[1]s: lower it", name)
 		}
-		// A policy is invalid if the built-in minimum or step is above its maximum, so a small maxAllowed has to lower them. FineStep is
-		// Tidemark's step for small amounts. An amount of 0 means that the bound is not set.
+		// A policy that leaves out min or step gets the built-in value, and is invalid if that is above its max. So a very small maxAllowed
+		// needs both to be written. min then equals the maximum. step becomes FineStep, the built-in step for small amounts, or the maximum
+		// if that is still smaller. An amount of 0 means that the bound is not set.
 		if high > 0 && high < builtIn.Min.Get(r) && least.Get(r) == 0 {
 			least.Set(r, high)
 		}

@@ -19,9 +19,12 @@ const withoutVPA = `  - name: "without-vpa"
     mode: observe-only
 `
 
-// vpaPolicies returns the YAML of one policy for each distinct vpaPolicy, with the services (workloads, as namespace/name) that share it. A
-// container gets the first policy that matches, so the policies for "*" come after those for named containers. include_main makes a policy
-// match a pod's main container too, and not only its sidecars.
+// vpaPolicies returns the YAML of one policy for each distinct vpaPolicy. Each policy lists the services (workloads, as namespace/name)
+// that share it, and is named after the first of them. For the container proxy of shop/cart and of two other workloads, the name is
+// "shop.cart.and-2-more.proxy".
+//
+// A container gets the first policy that matches. So the policies for named containers come first (named), and those for "*" after them
+// (others). include_main makes a policy match a pod's main container too, and not only its sidecars.
 func (i *Importer) vpaPolicies() string {
 	const mostServices = 1000 // the most that one policy may list
 	if len(i.vpas.values) == 0 {

@@ -158,7 +158,7 @@ func TestNewSizeIsNoticedAndRepeatedOneCostsNothing(t *testing.T) {
 
 func TestRestartKeepsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := servertest.Start(t)
+		s := servertest.StartOn(t, servertest.NewTables(), server.Config{WithoutAgents: true})
 		for i := range 20 {
 			s.AddService(t, fmt.Sprintf("prod/%d", i), nil)
 		}

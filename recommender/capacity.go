@@ -15,8 +15,16 @@ import (
 // otherwise the request. So many floors (the least that a service should have for one cause) ask for a capacity. This file turns a capacity
 // into a request and a limit, and decides what happens to a limit when its request changes.
 //
-// For example, a container has a request of 1Gi and a limit of 2Gi. By default, a scale-down lowers only the request, and a raise after an
-// OOM kill lifts both. With LimitsRatio, the limit always stays at twice the request.
+// What happens to a limit depends on which of these cases applies. In the examples, the memory request is scaled down from 2Gi to 1Gi.
+//   - There is no limit (History.unlimited), and none is added.
+//   - The limit is sized apart from its request (keepsLimit). That is the default for a limit above the request: a limit of 4Gi stays. It
+//     rises if a floor needs more, as after an OOM kill, or if the request reaches it (keptLimit).
+//   - The limit moves with its request (limitFalls). With the policy's setting LimitsRatio, 4Gi becomes 2Gi. In a Guaranteed pod, 2Gi
+//     becomes 1Gi. A limit that is unknown is assumed to move too.
+//   - The limit equals its request, but the pod is not Guaranteed. The limit rises with the request, but usually stays in a scale-down,
+//     here at 2Gi. So limitFalls is false. But memoryLimitMayFall and cpuLimitMayFall are true, for the reason given at keepsLimit.
+//
+// limitsFor computes the new limits from these cases.
 //
 // A service is one container of a workload. The type facts holds its policy and its history, and a draft is the decision that is being
 // computed from them. Temporary CPU is added for a surge of load and taken back afterwards, and lasting CPU is the rest. A pin is a size
@@ -69,9 +77,11 @@ func (h *History) mayBeGuaranteed() bool {
 	return isEqual(size.CPU) && isEqual(size.Memory) && !h.Pods.Burstable
 }
 
-// isBurstableAnyway reports whether something else keeps the pods from being Guaranteed, so that the request and the limit of r can change
-// without changing the QoS class. That may be another container (Pods.Burstable), or the other resource. If both resources have a limit
-// above their request, each must not rely on the other, so only memory is free to close its gap.
+// isBurstableAnyway reports whether something other than r keeps the pods from being Guaranteed. The request and the limit of r can then
+// change without changing the QoS class. That something may be another container (Pods.Burstable), or the other resource.
+//
+// Suppose that both resources have a limit above their request. If each relied on the other, both requests could rise to their limits, and
+// the pods would become Guaranteed. So memory may rely on the gap of CPU, but CPU may not rely on the gap of memory.
 func (h *History) isBurstableAnyway(r size.Resource) bool {
 	if r == size.CPU {
 		return h.Pods.Burstable || h.unlimited(size.Memory)
@@ -222,7 +232,8 @@ func (f *facts) largestRequest(capacity int64) int64 {
 }
 
 // reachableCapacity returns the highest memory capacity up to most that the service can get, but at least the current one. That may be less
-// than most, because a limit that keeps its ratio moves in larger steps than its request.
+// than most, because a limit that keeps its ratio moves in larger steps than its request. If requests have steps of 1Gi and the limit is
+// twice the request, a most of 5Gi gives 4Gi.
 func (f *facts) reachableCapacity(most int64) int64 {
 	h := f.history
 	keepsRatio := h.hasLimitAboveRequest(size.Memory) && !f.keepsLimit(size.Memory)
@@ -251,6 +262,7 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 		case isPinned && !d.history.hasLimitAboveRequest(r): // Request and limit are equal, so a person who pins the request means both.
 		case d.keepsLimit(r):
 			limits.Set(r, d.keptLimit(r, requests.Get(r), limits.Get(r)))
+		// The limit may rise with the request, but does not fall below its present amount without temporary CPU.
 		case !d.limitFalls(r):
 			limits.Set(r, max(limits.Get(r), lasting.Get(r)))
 		}
@@ -276,6 +288,7 @@ func (d *draft) keptLimit(r size.Resource, request, scaled int64) int64 {
 		scaled = uncapped
 	}
 	limit := max(d.CurrentLimits.Get(r), min(d.neededLimits.Get(r), scaled))
+	// During a surge, the CPU limit can change without its request, unless a guardrail holds the limit back.
 	getsTemporaryLimit := r == size.CPU && d.temporaryLimit > 0
 	if getsTemporaryLimit && !d.isLimitHeld[r] {
 		limit = d.temporaryLimit

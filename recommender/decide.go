@@ -9,16 +9,24 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has Decide, its result, and the order of its stages. A size is the CPU request, the memory request and the number of replicas
-// of a service, which is one container of a workload. Arrays of three are indexed by size.Resource.
+// This file has Decide, which says what size a service (one container of a workload) should have. A size is the CPU request, the memory
+// request and the number of replicas. Arrays of three are indexed by size.Resource.
 //
-// The policy's rule computes a need from the usage. Floors raise that need: each is the least that the service should have for one cause,
-// such as a past OOM kill. The need is rounded to a size that the policy allows, and guardrails such as a cool-down then hold back what may
-// not change yet. An override is a size that a person has set for a time: a pin (a chosen size) or a minimum.
+// A decision is made in these steps. In the example, a service has 8Gi of memory.
+//  1. prepareFacts collects the facts: the policy, the history, and what follows from those two alone.
+//  2. decideFromFacts finds the floors. Each is the least that the service should have for one cause. Say that a past OOM kill asks for
+//     2.9Gi.
+//  3. recommend applies the policy's rule, a formula that turns the usage into an amount, say 2Gi. Caps may lower that amount, and floors
+//     raise it, which gives the Need of 2.9Gi. Rounding to a size that the policy allows gives Recommended, say 3Gi.
+//  4. findTarget applies the guardrails, which hold back what may not change yet. That gives the Target, which an agent (the component that
+//     resizes pods) applies now. During a cool-down, the service stays at 8Gi.
+//  5. decideFromFacts and Decide fill in the other fields, such as the explanations and the advice.
 //
-// The recommended size is what the service should have, and the target is the part of that change which may be made now. An agent is the
-// component that applies the target. Temporary CPU is added for a surge of load and taken back afterwards, and lasting CPU is the rest. The
-// type facts holds the policy, the history, and what follows from those two alone. A signal is an event such as an OOM kill.
+// Some steps run again on changed input, to learn what the size would be without something:
+//   - without an override that has ended (prepareFacts). An override is a size that a person has set for a time: a pin (a chosen size) or a
+//     minimum;
+//   - without temporary CPU, which is added for a surge of load and taken back afterwards. The rest is lasting CPU (decideFromFacts);
+//   - without the floors that stand for missing knowledge or a forbidden restart, which gives Provisional (findTarget).
 
 // Decision is how big a service should be, and why.
 type Decision struct {
@@ -169,7 +177,8 @@ func Decide(p *Policy, h *History) Decision {
 	if h.Group != "" { // The service is a further group of another service's replicas, and is sized in the decision for that one.
 		return keepGroup(p, h)
 	}
-	// Kinds of signals that the policy only observes must not affect the size, so they are left out of the history.
+	// A signal is an event such as an OOM kill. Kinds of signals that the policy only observes must not affect the size, so they are left
+	// out of the history. enforced is the history that remains.
 	enforced, observed := p.Signals.split(h)
 	if len(p.Groups.Templates) > 0 {
 		d := decideGroups(p, enforced)
@@ -205,6 +214,7 @@ func (s *stages) prepareFacts(p *Policy, h *History) *facts {
 	f.revertEndedOverrides(h, func(without *History) Decision {
 		return s.decideFromFacts(newFacts(p.withoutMinHours().withoutTeamsMin(size.Resources[:]...), *without))
 	})
+	// After a team's minimum has ended, the service may go back only a part of the way, to what it needs now.
 	f.revertTeamMinimumsPartly(s)
 	return f
 }
@@ -225,6 +235,7 @@ func (s *stages) decideFromFacts(f *facts) Decision {
 	for _, r := range size.Resources {
 		d.Verdicts[r] = d.verdict(r)
 	}
+	// The sizes are final. The rest adds explanations, and tells agents how to apply the target.
 	d.nameRaisedLimits()
 	d.noteManifestMemory()
 	d.noteShortage()
@@ -270,8 +281,8 @@ func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	return d
 }
 
-// isProvisional reports whether a reason against a scale-down is one of those that Decision.Provisional assumes away. It is false if so few
-// runs of the service were measured that even an estimate would be a guess.
+// isProvisional reports whether Decision.Provisional ignores a reason against a scale-down, such as a gap in the usage (isGap). It is false
+// if so few runs of the service were measured that even an estimate would be a guess.
 func isProvisional(hold Reason) bool {
 	if IsBarelySeen(hold) {
 		return false

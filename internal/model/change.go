@@ -12,14 +12,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file answers questions about the size in a recommendation: how large its change is, which size belongs in a manifest, and what puts
-// the service at risk. A service is one container of a workload, and an agent is the component that resizes its pods. A recommendation has
-// three sizes: the current one, the recommended one, and the target, which agents are asked to apply now. A change is withheld if it should
-// not even be made by hand, because the policy forbids it or the data are in doubt.
+// This file reads two things from the recommendation for a service, which is one container of a workload: the size that belongs in its
+// manifest, and what puts the service at risk.
 //
-// A manifest stays for weeks, while an agent can resize pods at any time. So the size for a manifest leaves out what is only for the
-// moment: temporary CPU for a surge of load, a pin (a size that a person has chosen) with an end, and a memory request that follows the
-// usage of the last day.
+// The recommended size is right for this moment, and an agent (the component that resizes pods) can change it again at any time. A manifest
+// stays for weeks, so ManifestSize corrects the recommended size in these steps:
+//  1. Lasting removes temporary CPU, which is added only for a surge of load.
+//  2. allowedSize takes only as much of the change as the policy allows at once. It ignores a pin (a size that a person has chosen) that
+//     has an end, and takes the highest of the policy's minimums for certain hours.
+//  3. allowedSize keeps the current amount of a resource whose change is withheld. Such a change should not even be made by hand, because
+//     the policy forbids it or the data are in doubt.
+//  4. LastingMemory raises a memory request that covers only the last day. If 1Gi is enough today, but the peak of the last 8 days calls
+//     for 3Gi, the manifest gets 3Gi.
+//
+// Beside the current and the recommended size, a recommendation has a target: the size that agents are asked to apply now.
 
 // ResourceKey returns how Recommendation.withheld names a resource.
 func ResourceKey(r size.Resource) string { return strings.ToLower(r.String()) }
@@ -35,9 +41,8 @@ func LargestChange(from, to size.Size) (largest float64) {
 	return largest
 }
 
-// ManifestSize returns the requests and limits that belong in the manifest of a service. These are the recommended ones, without temporary
-// CPU, pins that end and withheld changes, and as far as the policy's max_change allows in one step. If the policy has minimums for certain
-// hours, the highest counts. The memory covers the peak of the whole memory window (8 days by default), even if the pods have less.
+// ManifestSize returns the requests and limits that belong in the manifest of a service, by the steps at the top of this file. The memory
+// covers the peak of the whole memory window (8 days by default), even if the pods have less.
 func ManifestSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	requests, limits := allowedSize(Lasting(r))
 	requests.MemoryBytes = LastingMemory(r, requests.MemoryBytes, limits.MemoryBytes)
@@ -61,8 +66,8 @@ func allowedSize(r *tidemarkv1.Recommendation) (size.Size, size.Limits) {
 	if r.GetPartial() != nil { // The policy's max_change allows only this part of the change at once.
 		recommended, recommendedLimits = SizeFromAPI(r.GetPartial()), LimitsFromAPI(r.GetPartialLimits())
 	}
-	// Planned is set if the size varies over time, because of a minimum for certain hours or a pin that ends. It has the size for the
-	// manifest.
+	// Planned is set if the size varies over time, because of an override: a minimum for certain hours, or a pin that ends. It has the size
+	// for the manifest, which is not used while all changes are forbidden.
 	hasOverride := r.GetPlanned() != nil && !isHeld(r)
 	if hasOverride {
 		recommended, recommendedLimits = SizeFromAPI(r.GetPlanned().GetManifest()), LimitsFromAPI(r.GetPlanned().GetManifestLimits())
@@ -98,6 +103,7 @@ func ForWholeWindow(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	}
 	r = proto.CloneOf(r)
 	r.Recommended.MemoryBytes = LastingMemory(r, r.GetRecommended().GetMemoryBytes(), r.GetRecommendedLimits().GetMemoryBytes())
+	// Raise the target in the same way, unless all changes are forbidden.
 	asked, current := r.GetTarget().GetMemoryBytes(), r.GetCurrent().GetMemoryBytes()
 	target := LastingMemory(r, asked, r.GetTargetLimits().GetMemoryBytes())
 	if isHeld(r) || target == asked {
@@ -151,6 +157,7 @@ func RisksOfSize(s *tidemarkv1.ServiceSummary) []string {
 	if HasReason(r, reason.NoRequest) || lacksRequest {
 		risks = append(risks, "no request")
 	}
+	// Need is what the usage calls for, before the policy's bounds and rounding.
 	if s.GetAboveRequest() && r.GetNeed().GetMemoryBytes() > request {
 		risks = append(risks, "above its request")
 	}

@@ -24,10 +24,11 @@ const (
 	MetricDirectReads     = "direct_reads_percent"      // the share of the time lost to reads that bypass the page cache
 	MetricCrash           = "replica_crash"             // 1 when the replica failed, for any reason but an OOM kill
 
-	MetricCPUNearLimit = "cpu_near_limit_cores" // the usage of a replica that is above 90 % of its limit
-	MetricCPUThrottled = "cpu_throttled_cores"  // the limit at which a replica above 80 % of it is throttled for a quarter of the time
-	MetricCPUSaturated = "cpu_saturated_cores"  // the same, for more than half of the time
-	MetricCPUStarved   = "cpu_starved_cores"    // the request above which a replica mostly waits for CPU, without being throttled
+	// These four report that a replica is short of CPU. Each comment says when the metric is written, and then what its value is.
+	MetricCPUNearLimit = "cpu_near_limit_cores" // it uses over 90 % of its limit; the usage
+	MetricCPUThrottled = "cpu_throttled_cores"  // it uses over 80 % of its limit, and is throttled for a quarter of the time; the limit
+	MetricCPUSaturated = "cpu_saturated_cores"  // like MetricCPUThrottled, but for more than half of the time; the limit
+	MetricCPUStarved   = "cpu_starved_cores"    // it uses more than its request, and mostly waits for CPU without throttling; the request
 
 	// A source that writes only the usage of a service cannot set labels to say which data is missing. It writes these metrics with the
 	// value 1 instead, several times a day.

@@ -122,8 +122,10 @@ func (o *Override) Describe() string {
 	return recommender.DescribeDecision(Signer(o.Created.Author, o.Created.Token), o.Created.Reason, o.End)
 }
 
-// Pin returns the override as the recommender takes it. An undo without an end is meant to be permanent, so it is marked with Restores: an
-// amount that it adds then counts as raised by hand, even after a release.
+// Pin converts a pin or an undo for the recommender.
+//
+// An undo without an end is meant to be permanent, which Restores tells the recommender. If such an undo raises an amount, that counts as a
+// raise by hand. It still does after a person has released (ended) the undo.
 func (o *Override) Pin() recommender.Pin {
 	pin := recommender.Pin{
 		Size: o.Size, Limits: o.Limits, AtLeast: o.AtLeast, Start: o.Start, End: o.Until(),

@@ -50,8 +50,11 @@ func IsSplit(labels map[string]string) bool { return labels[labelname.NodePools]
 // explainByPools keeps the changes in the size of a whole from being taken for a person's.
 //
 // The size of a whole is that of its largest pool, so it changes whenever Tidemark resizes that pool. A change normally gets its cause from
-// the recommendation that asked for it, but no recommendation of the whole has asked for this one. So the change gets the cause
-// SizedElsewhere, unless it has a cause already, or its Origin says that it came from the owner or the pod template.
+// the recommendation that asked for it, but here that was a recommendation of the pool. So the change of the whole gets the cause
+// SizedElsewhere.
+//
+// Two kinds of change are left alone: those that have a cause already, and those with an Origin. An Origin says that the owner has set the
+// size, or that new pods took it from their template.
 func (h *History) explainByPools() {
 	if !IsSplit(h.Labels) {
 		return
@@ -69,9 +72,16 @@ func (h *History) explainByPools() {
 	}
 }
 
-// Inherit completes the history of a pool with that of its whole. It adds the sizes and the usage from before the pool's own, and the
-// signals from the times in which the pool did not exist. So a pool begins with a size that is safe for all pods, and an OOM kill from
-// before the split still keeps its memory up. The history must have a size.
+// Inherit completes the history of a pool with that of its whole. So a pool begins with a size that is safe for all pods, and an OOM kill
+// from before the split still keeps its memory up. h is the pool's history, and must have at least one size in Changes.
+//
+// The lists of a history are inherited in two ways:
+//   - Events, such as OOM kills and starts of replicas, come from all times in which the pool was absent (inheritWhile).
+//   - Usage, releases, memory settings and sizes come only from before the pool's own first entry (inheritEarlier, and the loop at the
+//     end).
+//
+// For example, a pool appears on Monday, and has no replicas on Wednesday. It inherits the usage up to Monday, and the OOM kills up to
+// Monday and of Wednesday.
 func (h *History) Inherit(whole *History) {
 	whole.explainByPools()
 	own := h.Changes

@@ -13,13 +13,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file interprets a recommendation, and the report in which an agent says what it has done about it. The target of a recommendation is
-// the size that agents are asked to apply now. A constraint is what has kept an agent from applying all of it, such as a quota or a full
-// node.
+// This file interprets the recommendation for a service, which is one container of a workload. Its first half classifies the change from
+// the current size to the target, which is the size that an agent (the component that resizes pods) is asked to apply now. For each
+// resource that changes, an Adjustment says why, and whether the change is urgent or temporary. Temporary CPU is added for a surge of load,
+// and taken back afterwards. A group is a further set of replicas beside the service's own.
 //
-// A service is one container of a workload, and an agent is the component that resizes its pods. Each new version of a recommendation has a
-// higher revision, which is its time in Unix microseconds, and a report names the revision that it is about. Temporary CPU is added for a
-// surge of load, and taken back afterwards. A group is a further set of replicas beside the service's own.
+// The second half, from IsRejection on, reads the agent's latest report, which is stored in the recommendation. A report names the revision
+// (the version of the recommendation) that it is about. A revision is a time in Unix microseconds. These functions tell reports apart:
+//   - IsRejection: the agent has refused the change, or has failed to make it.
+//   - AwaitsRelease: the agent leaves a scale-down to new pods. That is reported as a refusal, but nobody has to act.
+//   - IsObjection: any other rejection.
+//   - Constraint: something has kept the agent from applying the whole target, such as a quota or a full node.
+//   - LacksReplicas: the report is about no change. It says that not all replicas run at the size that the service already has.
+//
+// Refusal and Reasons turn the report into a reason that people can read.
 
 // ScalesDown reports whether a recommendation's target has less CPU, memory or replicas than its current size, or a group fewer replicas.
 func ScalesDown(r *tidemarkv1.Recommendation) bool {
@@ -95,12 +102,16 @@ func Adjustment(r *tidemarkv1.Recommendation, resource size.Resource) *tidemarkv
 // BrakedSizes returns the current size and the target as the brake counts them. The brake limits how many services are scaled down within
 // an hour.
 //
-// The brake ignores three kinds of change, and a resource with such a change is 0 in both sizes: a CPU request that follows the load, a
-// routine change in which the memory request only follows the usage, and a change for a minimum or for a size that a person has pinned. CPU
-// for a surge is subtracted from both sizes, so that the rest of the CPU still counts.
+// The brake ignores three kinds of change. A resource with such a change is 0 in both sizes:
+//   - The CPU request is resized all day to follow the load (followsLoad).
+//   - The memory request only follows the usage (the cause Routine).
+//   - The change is for a minimum, or for a size that a person has pinned (IsOverride).
+//
+// CPU for a surge is only subtracted from both sizes, so that the rest of the CPU still counts.
 //
 // The replicas include those of groups, and what one group gains does not make up for what another loses.
 func BrakedSizes(r *tidemarkv1.Recommendation) (current, target size.Size) {
+	// LastingCpu is set while any of the sizes includes temporary CPU.
 	isSurge := r.GetLastingCpu() != nil && !HasReason(r, reason.FollowsLoad)
 	followsLoad := IsTemporary(r, size.CPU) && !isSurge
 	var isExempt [3]bool

@@ -118,10 +118,11 @@ type Change struct {
 	Encoded        []byte // the same, encoded
 	Deleted        bool
 	OnlyReport     bool // the revision is stored already, and only the agent's report on it is new
-	// EndsTargets says, by size.Resource, that the previous revision may have asked for a change that was not made, or had temporary CPU.
+	// EndsTargets says, by size.Resource, that this revision has to be stored as a target even if it asks for no change.
 	//
-	// What a revision asks for is stored as a target, so that a later change of size can be traced to it. Normally a revision that asks for
-	// no change stores none. With EndsTargets it does, to record that the earlier target no longer applies.
+	// A target is a row with what a revision asks for, so that a later change of size can be traced to that revision. Normally only a
+	// revision that asks for a change gets such a row. But the previous revision may have asked for a change that was never made, or have
+	// had temporary CPU. The new row then records that the earlier target no longer applies.
 	EndsTargets [3]bool
 }
 

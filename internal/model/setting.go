@@ -17,13 +17,15 @@ type Setting struct {
 	recommender.Setting
 }
 
-// Update decides whether a source has to send its newest reading, next, to the server. s is the setting that it has last sent, and becomes
-// the one to send if the result is true. That is so if the setting differs, if the container uses more memory outside the setting than
-// before, or if s was sent hours ago and would otherwise expire on the server.
+// Update reports whether a source has to send a setting to the server. s is what the source has last sent, and next is its newest reading.
+// If the result is true, s has become the setting to send.
 //
-// next.BesideBytes is the memory outside the setting that was measured since the last call, such as private memory beside shared buffers.
-// It changes all the time, and each new Time adds a row to the database. So s keeps its Time and the peak of BesideBytes, and a lower
-// amount starts a new row only once a day.
+// BesideBytes is the memory that the container uses outside the setting, such as private memory beside shared buffers. In next, it is what
+// was measured since the last call. It changes all the time, and each new Time adds a row to the database. So s keeps the peak of
+// BesideBytes, and gets a new Time only in the first of these cases:
+//   - The setting itself differs, or the peak is too high and its row is a day old. A new row begins, with the new BesideBytes.
+//   - BesideBytes exceeds the peak. The same row is sent with the higher peak.
+//   - Nothing has changed, but s was sent hours ago. It is sent again, so that it does not expire on the server.
 func (s *Setting) Update(next Setting, now time.Time) (isDue bool) {
 	const noise = 0.02 // BesideBytes counts as unchanged within this share
 	beside := next.BesideBytes

@@ -9,12 +9,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A target is a size that Tidemark has asked for, together with its cause, such as an OOM kill. The source that watches the workload later
-// reports that the size of the service (one of the workload's containers) has changed, but does not know why. This file matches each such
-// change with the stored target that it has followed, and gives it that target's cause. The package follow has the rules for matching.
+// When the size of a service (one container of a workload) changes, the component that watches it reports the new size, but does not know
+// the cause. This file finds that cause in the targets. A target is an amount that Tidemark has asked for, with its cause. For example, a
+// target of 12:00 asks for 2Gi because of an OOM kill. If the memory changes to 2Gi at 12:01, that change gets the OOM kill as its cause.
+//
+// There are three steps:
+//  1. When a new revision (version) of a recommendation is stored, TargetOf returns the targets to store with it.
+//  2. When the history of a service is read, Targets.Add collects the stored targets, and AddArrival notes the changes that were stored
+//     late.
+//  3. Causes.Add goes through the changes, and asks a follow.Matcher which target each of them has followed.
 //
 // Temporary CPU is added for a surge of load and taken back afterwards, and lasting CPU is the rest. Arrays of three are indexed by
-// size.Resource.
+// size.Resource. A Change of this package is a revision to store, while a recommender.Change is a change of size.
 
 // Targets is what was asked of a service, by resource.
 type Targets struct {
@@ -48,9 +54,11 @@ func AdjustmentsToAPI(d *recommender.Decision) (converted []*tidemarkv1.Adjustme
 	return converted
 }
 
-// TargetOf returns what a new revision of a recommendation asks of a resource, and whether that has to be stored as a target. A revision
-// that changes the resource is always stored. One that does not is stored, without a cause, if it has to mark the end of the previous
-// target, or if it keeps temporary CPU.
+// TargetOf returns what a new revision of a recommendation asks of a resource, and whether that has to be stored as a target. It has to in
+// three cases, of which only the first gives the target a cause:
+//   - The revision changes the resource, and so has an Adjustment for it.
+//   - The previous target no longer applies, and that has to be recorded (EndsTargets).
+//   - The revision keeps temporary CPU, and so has a LastingCpu.
 func TargetOf(c Change, resource size.Resource) (follow.Target, bool) {
 	if c.Deleted || c.OnlyReport {
 		return follow.Target{}, false
@@ -100,6 +108,7 @@ func (s *Causes) Add(changes []recommender.Change, targets *Targets) {
 	for i := range changes {
 		c := &changes[i]
 		if i > 0 {
+			// If no target of that time is missing, a change without a match is known not to have followed one.
 			c.TargetsKnown = !targets.CompleteAfter.IsZero() && c.Time.After(targets.CompleteAfter)
 		}
 		for _, r := range size.Resources {

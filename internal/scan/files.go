@@ -49,8 +49,8 @@ func FromFiles(usageFiles, serviceFiles, namespaces []string, policies *policy.S
 	return input, nil
 }
 
-// recordedFleet copies the end of a recording into the tables. It shifts all times, so that the newest slot is the last one that is over
-// now, because a server looks only at the last days.
+// recordedFleet copies the last days of a recording into the tables. A server looks only at recent usage, so all times are shifted by the
+// same amount, as if the recording had just ended. If it ended on March 1 at 12:00, and it is now 09:07, its last slot ends today at 09:00.
 type recordedFleet struct {
 	checks     *recording.Checks
 	namespaces []string
@@ -122,8 +122,9 @@ func (f *recordedFleet) convert(service *backtest.Service) (row model.Service, u
 	return row, slices.Clone(usage[first:])
 }
 
-// lastSlotEnd returns the end of the slot into which the newest sample of the whole recording falls. It assumes that this sample is as long
-// as the last one of the given service.
+// lastSlotEnd returns the end of the last slot of the whole recording. Any service will do as its argument, because each has the time of
+// the recording's newest sample in RecordingEnd. How many seconds that sample covers is unknown, so the service's own last sample stands
+// in.
 func lastSlotEnd(service *backtest.Service) time.Time {
 	newest := backtest.Service{Samples: []backtest.Sample{{Time: service.RecordingEnd, Seconds: service.Samples[len(service.Samples)-1].Seconds}}}
 	usage := newest.Usage()

@@ -22,11 +22,17 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file decides what the report of a scan says: a row for each service, advice, notes and a summary. table.go and page.go print it. An
-// objection is a reason that keeps a service from the size that its usage alone calls for, such as its page cache. A service is one
-// container of a workload. It is at risk if it has had a shortage such as an OOM kill, lacks a request, or uses more memory than it
-// requests. A provisional size is an estimate for a service that cannot be scaled down yet. A change is withheld if the policy forbids it,
-// or the data are in doubt.
+// This file decides what the report of a scan says: a row for each service (one container of a workload), advice, notes and a summary.
+// table.go and page.go print it.
+//
+// A row can have three kinds of remarks:
+//   - A risk says that the service has had a shortage such as an OOM kill, lacks a request, or uses more memory than it requests.
+//   - An objection is a reason that keeps the service from the size that its usage alone calls for, such as its page cache. The notes below
+//     the table count the services with each objection.
+//   - Advice is what the owner could change to free more, such as a smaller heap.
+//
+// Two kinds of new size are marked in the table. A provisional size is an estimate for a service that cannot be scaled down yet. A withheld
+// size should not be applied, because the policy forbids it or the data are in doubt.
 
 const policyNote = "To try a setting of the policy, write it under `defaults:` in a YAML file, and scan with `--policy FILE`."
 
@@ -196,6 +202,7 @@ func (r *Report) summarize() {
 		}
 		hasMean, hasUnknown = hasMean || row.showsMean, hasUnknown || model.HasReason(sized, reason.SizeUnknown)
 		lacksRequest = lacksRequest || model.HasReason(sized, reason.NoRequest)
+		// The two totals differ if the service has a provisional size.
 		hasProvisional = hasProvisional || savings.EstimatedTotals(sized) != savings.TotalsOf(sized)
 	}
 	say := func(format string, args ...any) { r.Summary = append(r.Summary, fmt.Sprintf(format, args...)) }

@@ -13,7 +13,14 @@ import (
 // This file measures an informer's lag: for how long it may have missed changes.
 //
 // A watch stream that hangs looks like that of a resource which nobody changes. So an informer that measures its lag asks the API server to
-// end each stream after streamLength, and takes a stream that is silent for longer to be stuck.
+// end each stream after streamLength. A stream that is silent for longestSilence should have been ended by then, and is called stuck.
+//
+// The lag begins with each request to list or to watch, and whenever a stream ends, sends an error or is silent for too long. What ends the
+// lag depends on the stream:
+//   - An ordinary stream ends the lag as soon as it is open (endUnlessStuck).
+//   - After a stuck stream, the next one may hang too, so being open is not enough. The lag lasts until that stream sends an event, or
+//     until the API server has ended it on time and a further stream is open.
+//   - A stream that first lists all existing objects (isListing) ends the lag when that list is complete.
 const (
 	streamLength   = 30 * time.Second
 	longestSilence = streamLength + 5*time.Second

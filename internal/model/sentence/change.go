@@ -56,11 +56,13 @@ func ExportedCause(r *tidemarkv1.Recommendation, c Change) string { return c.exp
 
 // exported returns the change with the cause that explains its amount in a manifest.
 func (c Change) exported(r *tidemarkv1.Recommendation) Change {
-	// This is the size that is recommended at the moment, without CPU for a surge. Partial is set if the policy allows only a part of the
-	// change at once. The reason ManifestSize says that the manifest needs another size.
+	// recommended is the size for this moment, without CPU for a surge. If the policy allows only a part of the change at once, that part
+	// (Partial) counts. The manifest can differ from this size for two causes.
+	//
+	// First, a minimum for certain hours or a pin makes the size vary over time. The recommendation then has the reason ManifestSize.
 	recommended := model.SizeFromAPI(cmp.Or(r.GetPartial(), model.Lasting(r).GetRecommended()))
 	isForOtherHours := model.HasReason(r, reason.ManifestSize) && c.To.Request != recommended.Get(c.Resource)
-	// The recommended memory request may cover only the last day. A manifest covers the whole memory window, 8 days by default.
+	// Second, the recommended memory request may cover only the last day. A manifest covers the whole memory window, 8 days by default.
 	isForWholeWindow := c.Resource == size.Memory && c.To.Request == r.GetManifestMemoryBytes() && c.To.Request > recommended.MemoryBytes
 	c = c.Following(r)
 	switch {
@@ -102,9 +104,11 @@ func amountOf(r size.Resource, requests *tidemarkv1.Size, limits *tidemarkv1.Lim
 	return follow.AmountOf(r, model.SizeFromAPI(requests), model.LimitsFromAPI(limits))
 }
 
-// subject returns what the sentence says has changed, with the old and the new amount. That is simply "memory" or "CPU" if there is no
-// limit, or if the limit equals the request. Otherwise it is "the memory limit" if only the limit changes, or if the cause is about the
-// limit, as an OOM kill is. In all other cases it is "the memory request".
+// subject returns what the sentence says has changed, with the old and the new amount. A change may move both the request and the limit,
+// but the sentence names only one. For memory, the name is:
+//   - "memory" if there is no limit, or if the limit equals the request (IsGuaranteed);
+//   - "the memory limit" if only the limit changes, or if the cause is about the limit, as an OOM kill is;
+//   - "the memory request" in all other cases.
 func (c Change) subject() (name string, from, to int64) {
 	name = c.Resource.String()
 	isGuaranteed := c.From.IsGuaranteed() && c.To.IsGuaranteed()
@@ -189,7 +193,8 @@ func effective(changes []Change) []Change {
 	return changes
 }
 
-// describeAll joins changes to one clause. Neighbours with the same cause name it once.
+// describeAll joins changes to one clause. Neighbours with the same cause name it once, and share their verb if they can: "lowered memory
+// from 4Gi to 2Gi and CPU from 500m to 200m, because it needed less". A semicolon separates changes with different causes.
 func describeAll(t tense, changes []Change) string {
 	changes = effective(changes)
 	var text strings.Builder

@@ -78,9 +78,13 @@ func withStoredCause(c Change, after *tidemarkv1.SizePoint, followed *tidemarkv1
 
 // LastChange returns the latest change in a history that people would ask about, or nil.
 //
-// The best words for its cause are in the recommendation that asked for the change, but the server does not read old recommendations when
-// it computes a new one. It has only the one that it has last published. Right after the change, that is the one that asked for it. Later,
-// it carries the finished sentence in its own LastChange. published is called only if there is a change.
+// The best words for its cause are in the recommendation that asked for the change. But the server does not read old recommendations when
+// it computes a new one. It has only the last one, which published returns. So there are three cases:
+//   - The last recommendation already has the sentence for this change in its own LastChange. That is reused.
+//   - The last recommendation is the one that asked for the change, or recommends the same size. Its words and numbers are used.
+//   - Otherwise the sentence has only the stored code of the cause, without numbers.
+//
+// published is called only if there is a change.
 func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendation) *tidemarkv1.LastChange {
 	i := len(h.Changes) - 1
 	for i > 0 && !isNotable(&h.Changes[i-1], &h.Changes[i]) {

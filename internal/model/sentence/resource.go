@@ -14,10 +14,13 @@ import (
 // This file finds the status of each resource of a service, and puts it into a clause such as "would lower memory from 4Gi to 2Gi because
 // it used at most 1Gi, but it is pinned". summary.go makes the service's summary from the most important one.
 //
-// A recommendation has the size that the service should have, and a target, which is the size that agents are asked to apply now. An
-// obstacle is what keeps the service from the recommended size. A service is one container of a workload, and an agent is the component
-// that resizes its pods. A pin is a size that a person has chosen. Each obstacle belongs to a state, such as Waiting if it ends by itself,
-// Blocked if it needs a person, or Limited for a maximum.
+// A service is one container of a workload. Its recommendation has up to three sizes beside the current one:
+//   - The recommended size is what the service should have.
+//   - The target is the part of that change which an agent, the component that resizes the pods, is asked to apply now.
+//   - The provisional size is an estimate for a service of which too little is known to recommend a scale-down.
+//
+// An obstacle is what keeps the service from the recommended size, such as a pin (a size that a person has chosen). StateOf sorts obstacles
+// into states: Waiting if one ends by itself, Blocked if it needs a person, Limited for a maximum, and a few more.
 
 // status says what is happening to one resource of a service, or to one of its groups of replicas.
 type status struct {
@@ -42,11 +45,17 @@ const (
 
 // statusOf returns the status of a resource. It returns false if the resource simply fits its usage.
 //
-// It looks at three changes from the current size, in this order. A change to the target is under way, unless an agent does not apply it. A
-// change to the recommended size is held back by the obstacle. A change to the provisional size is only an estimate, for a service of which
-// too little is known. Without any of them, the obstacle is what keeps the present amount.
+// The first of these cases that applies gives the clause:
+//   - The target changes the resource: "lowering memory ...". If no agent applies the target: "would lower memory ..., but ...".
+//   - Nothing is in the way, so there is no status.
+//   - The resource is at a maximum: "needs more memory ..., but ...".
+//   - More CPU is recommended, but an HPA adds replicas instead: "keeps 500m of CPU, because ...".
+//   - An obstacle holds the recommended change back: "would lower memory ..., but ...".
+//   - Only the provisional size is lower: "would lower memory from 4Gi to about 2Gi ..., but ...".
+//   - No change is recommended, because the obstacle keeps the amount up: "keeps 4Gi of memory, because ...".
 func statusOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ status, ok bool) {
 	cause := CauseOf(r, resource)
+	// These are the changes from the current size to each of the three others. The direction of a change is 0 if the amount stays.
 	target := changeTo(r, resource, r.GetTarget(), r.GetTargetLimits())
 	recommended := changeTo(r, resource, r.GetRecommended(), r.GetRecommendedLimits())
 	estimate := changeTo(model.Lasting(r), resource, r.GetProvisional(), nil)
@@ -160,8 +169,8 @@ func describeAmount(r size.Resource, amount int64) string {
 func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reason {
 	report := r.GetScalingReport()
 	switch {
-	// The report is no obstacle if it is about another version of the recommendation, is about no change at all (a follow-up), or only
-	// leaves a scale-down to new pods.
+	// The agent's latest report is no obstacle in three cases: it is about another version of the recommendation, it is about no change at
+	// all (a follow-up), or it only leaves a scale-down to new pods.
 	case report.GetRevision() != r.GetRevision(), report.GetFollowUp(), model.AwaitsRelease(r):
 	case report.GetConstraint() != "":
 		return agentSays(r, reason.Constrained)
@@ -170,6 +179,7 @@ func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reas
 	case report.GetNotStarted() && direction == down: // A raise in the same target may be made already.
 		return agentSays(r, "")
 	}
+	// The report names no obstacle, but there may be no agent at all.
 	return firstReason(r, func(code string) bool { return code == reason.NoAgent })
 }
 

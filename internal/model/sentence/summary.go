@@ -15,10 +15,16 @@ import (
 // most 1Gi, but its last change is too recent." resource.go finds the status of each resource, and the most important status usually
 // decides.
 //
-// A service is one container of a workload. A status says whether a change of a resource is under way, or which obstacle holds it back. Its
-// kinds are ordered by importance: a blocked shortage, a change under way, a held raise, a held scale-down, an estimated scale-down, and an
-// amount that is kept. A rescue is an urgent raise, such as after an OOM kill. A pin is a size that a person has chosen. The mode of a
-// resource says whether Tidemark may change it.
+// A service is one container of a workload. A state is one of the constants below, and is about the whole service. A status is about one
+// resource, and has one of these kinds, the most important first. The code compares kinds by this order, in which the first is the lowest.
+//   - shortAndBlocked: the service is short of the resource now, and an obstacle keeps it from getting more.
+//   - underWay: a change is being applied.
+//   - raiseHeld, and then scaleDownHeld: an obstacle holds the recommended change back.
+//   - scaleDownEstimated: a scale-down is likely, but too little is known to recommend it.
+//   - kept: no change is recommended, because something such as a minimum keeps the amount up.
+//
+// A rescue is an urgent raise, such as after an OOM kill. A pin is a size that a person has chosen. The mode of a resource says whether
+// Tidemark may change it. firstReason returns the most important reason of a recommendation whose code meets a condition, or nil.
 
 // The states of a summary. Programs read them, so they never change.
 const (
@@ -64,9 +70,14 @@ func StateOf(obstacle string) string {
 
 // Summarize says where a service stands. It depends on nothing but the recommendation, with the agent's report in it.
 //
-// The first of these that applies gives the summary: no size was decided, a resource is urgently needed, replicas are down, something
-// explains the present size, and last the most important status. Unless a change is under way, the last two get the state Off or Observing
-// if the modes allow no change.
+// The first of these cases that applies gives the summary:
+//  1. No size was decided (withoutDecision).
+//  2. A resource is urgently needed (ofStatuses).
+//  3. Replicas are down (ofOutage).
+//  4. Something explains the present size, and matters more than any change (ofSteady).
+//  5. Otherwise the most important status decides (ofStatuses).
+//
+// In the last two cases, the state becomes Off or Observing if the modes allow no change and none is under way.
 func Summarize(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	if summary := withoutDecision(r); summary != nil {
 		return summary
@@ -189,6 +200,7 @@ func statuses(r *tidemarkv1.Recommendation) (all []status) {
 // ofStatuses returns the summary for the first status. Resources that change together share its sentence.
 func ofStatuses(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 	first := all[0]
+	// waitRank is 1 for a scale-down whose obstacle ends by itself, and otherwise 0.
 	if i := slices.IndexFunc(all, status.needsPerson); i >= 0 && first.waitRank() > 0 {
 		// The first scale-down only waits, while another needs a person. The state names the obstacle that will last, also if its
 		// scale-down is only an estimate.
@@ -239,8 +251,14 @@ func ofOutage(r *tidemarkv1.Recommendation) *tidemarkv1.Summary {
 	return summary
 }
 
-// ofSteady returns a summary that explains the present size of a service. It returns nil if a change that is under way or held back matters
-// more. all is sorted, so all[0] is the most important status. The explanations are tried from the most specific to the most general.
+// ofSteady returns a summary that explains the present size of a service. It returns nil if the most important status, all[0], should give
+// the summary instead. That is always so for a change under way, and for a raise that is held back. Otherwise the first of these applies:
+//  1. All changes are on hold, the team has made an invalid setting, or the replicas are at their maximum.
+//  2. Sizing is turned off, and no change is recommended.
+//  3. The last change explains the size (explainsSize), or a release was rolled back.
+//  4. A scale-down is held back or estimated, or too little usage is known. The result is nil.
+//  5. Something keeps the amount of a resource up.
+//  6. No resource has a status. The summary is then a general remark, down to "its size fits its usage".
 func ofSteady(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 	if len(all) > 0 && all[0].kind <= raiseHeld {
 		return nil
@@ -296,7 +314,8 @@ func ofSteady(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary {
 	return newSummary(Sized, "", "its size fits its usage")
 }
 
-// explainsSize reports whether the last change is the best answer to why a service has its size.
+// explainsSize reports whether the last change is the best answer to why a service has its size. all has no raise and no change under way,
+// so each status is either a kept amount or a scale-down that is not made.
 func explainsSize(r *tidemarkv1.Recommendation, all []status) bool {
 	code := r.GetLastChange().GetCode()
 	if code == "" || stateOfModes(r.GetModes()) != "" {

@@ -6,12 +6,18 @@ import (
 	"slices"
 )
 
-// This file estimates how many nodes each pool would need, and what they would cost. It packs the pods four times: with today's sizes and
-// with the recommended ones, and each on the pool's present types of node and on any usual type.
+// This file estimates how many nodes each pool would need, and what they would cost. It packs the pods of a pool four times:
+//   - Packed: today's sizes, on the types of node that the pool has.
+//   - PackedAnyType: today's sizes, on any usual type.
+//   - SameTypes: the recommended sizes, on the types that the pool has.
+//   - AnyType: the recommended sizes, on any usual type.
 //
-// In a packing, a node is called a bin and a pod an item. place puts the pods on their present nodes, with today's sizes if its arguments
-// are nil. consolidate then removes nodes or replaces them with cheaper ones. A pinned node is one that no autoscaler can remove, such as
-// for a pod with a local volume. A service is one container of a workload.
+// For example, a pool costs 1,000 today, 800 as Packed, and 500 as SameTypes. Moving pods alone then saves 200, and the recommended sizes
+// save a further 300.
+//
+// In a packing, a node is called a bin and a pod an item. Each packing has two steps. place puts the pods on their present nodes, with
+// today's sizes if its arguments are nil. consolidate then removes nodes or replaces them with cheaper ones. A pinned node is one that no
+// autoscaler can remove, such as for a pod with a local volume. A service is one container of a workload.
 
 // mostCopies is how many further replicas are counted for each present one. Without that bound, a huge recommended number of replicas would
 // make the packing take very long.
@@ -83,8 +89,10 @@ func Estimate(nodes []Node, sizes Sizes, prices Prices) Report {
 	return report
 }
 
-// estimate packs one pool. A pod reserves at least the requests of its largest init container, so smaller containers may free less than
-// they give up. reserved is the sum of what is not freed for that reason.
+// estimate packs one pool. copies comes from countCopies.
+//
+// A pod reserves at least the requests of its largest init container. If that requests 2Gi, and the main container goes from 3Gi to 1Gi,
+// only 1Gi is freed. reserved is the sum of what is not freed for that reason.
 func (p *pricedPool) estimate(sizes Sizes, copies map[*Pod]int, prices Prices) (pool Pool, reserved Resources) {
 	pool.Usage = p.usage()
 	sameTypes, anyType := p.strategies(prices)
@@ -99,6 +107,7 @@ func (p *pricedPool) estimate(sizes Sizes, copies map[*Pod]int, prices Prices) (
 	pool.SameTypes, pool.Binds = outcomeOf(bins), boundOf(bins)
 	pool.AnyType = cheaper(outcomeOf(anyType.consolidate(p.place(sizes, copies))), pool.SameTypes)
 
+	// Count the pinned nodes, add up reserved, and find out whether any pod gets larger or gets further replicas.
 	grows := false
 	for _, node := range p.nodes {
 		if node.isPinned() {
@@ -166,9 +175,10 @@ func countLeftOut(nodes []Node) (leftOut []LeftOut) {
 	return leftOut
 }
 
-// boundOf returns what keeps a packing from having fewer nodes. That is usually the fullest resource. But if all nodes are pinned, it is
-// the pins. And if even the fullest resource has a whole node to spare, it is the zones or the replicas that stay apart, provided that
-// these need all the nodes.
+// boundOf returns what keeps a packing from having fewer nodes. The first of these applies:
+//   - All nodes are pinned.
+//   - Even the fullest resource has a whole node to spare, but the zones or the replicas that may not share a node need all the nodes.
+//   - Otherwise it is the fullest resource, as it usually is.
 func boundOf(bins []*bin) Bound {
 	if len(bins) == 0 {
 		return ""

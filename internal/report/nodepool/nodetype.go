@@ -107,10 +107,14 @@ func (p *pricedPool) presentTypes() (types []nodeType) {
 
 // withUsualTypes adds the usual shapes to a pool's present types, up to the cores of the largest present type.
 //
-// How much of such a machine is allocatable is unknown, so it is derived from a model: the cheapest present type with at least as many
-// cores. The system reserves as much CPU and memory as on the model, but at most a quarter, which is about the most that clouds reserve of
-// a small machine. A machine with fewer cores than the model holds no more pods than the model or than usualMaxPods, and has a share of the
-// model's other resources in proportion to its cores.
+// How much room such a new type has for pods is unknown. So that is derived from the cheapest present type with at least as many cores,
+// present[i]:
+//   - The system reserves as much CPU and memory as on the present type, but at most a quarter of the machine. That is about the most that
+//     clouds reserve of a small one.
+//   - A new type with fewer cores holds no more pods than the present type, nor than usualMaxPods.
+//   - Its room for volumes and the like (otherPermille) shrinks in proportion to its cores.
+//
+// For example, a present type has 16 cores and 64 GiB, and reserves 3 GiB. A new type with 8 GiB then reserves 2 GiB, and has room for 6.
 func withUsualTypes(present []nodeType, prices Prices) []nodeType {
 	types := slices.Clone(present)
 	for _, cores := range usualCores {

@@ -9,7 +9,15 @@ import (
 // is a pod that comes and goes with its node, such as that of a DaemonSet.
 //
 // Packing starts from where the pods are, and removes or replaces one node at a time, as node autoscalers do. A packing from scratch would
-// be tighter, and would promise what no autoscaler reaches.
+// be tighter, and would promise what no autoscaler reaches. The steps are:
+//  1. place makes a bin for each present node, and adds bins for the pods that no longer fit on theirs.
+//  2. consolidate divides the bins into groups, and calls consolidateOnce on each group until nothing changes, at most mostRounds times.
+//  3. consolidateOnce calls drain on each bin that may be removed.
+//  4. drain moves the items of one bin to the others. If all fit, the bin goes. If the rest fits on a cheaper type of node, the bin is
+//     replaced. Otherwise the moves are undone.
+//
+// A load is an amount of CPU, memory, pods and volumes. The room of a type of node is the load that it can take, and its weight is its
+// price in relation to other types.
 
 const (
 	// groupSize is how many nodes exchange pods. A larger pool is packed in groups, so that the time grows only in proportion to its
@@ -188,6 +196,7 @@ func (s strategy) consolidate(bins []*bin) (remaining []*bin) {
 
 // consolidateOnce tries to drain each bin. Pods go to the bins that are most likely to stay.
 func (s strategy) consolidateOnce(bins []*bin) (remaining []*bin, hasChanged bool) {
+	// Put the fullest bins first, so that firstFit fills those.
 	slices.SortStableFunc(bins, func(a, b *bin) int { return emptiestFirst(b, a) })
 	candidates := slices.DeleteFunc(slices.Clone(bins), func(b *bin) bool { return b.isPinned })
 	slices.Reverse(candidates) // Of equal bins, the one that gets pods last is drained first.

@@ -26,9 +26,11 @@ func (p Prices) weight(r Resources) float64 {
 	return p.cost(r)
 }
 
-// acceptPrices sets hasPrice for the nodes whose own price is plausible, because one wrong price can outweigh the whole cluster. It
-// compares the rate of each node, which is its monthly price divided by its weight, with the usual rate. That follows from the user's
-// prices, or else is the median of all nodes.
+// acceptPrices sets hasPrice for the nodes whose own price is plausible, because one wrong price can outweigh the whole cluster.
+//
+// To make large and small nodes comparable, it divides the monthly price of each by its weight, which gives its rate. A rate is plausible
+// if it is within a factor of mostPriceRatio of the usual rate. The usual rate follows from the user's prices if both are given, and is
+// otherwise the median of all nodes.
 func acceptPrices(nodes []*pricedNode, prices Prices) {
 	rateOf := func(n *pricedNode) float64 { return n.HourlyCost * HoursPerMonth / n.nodeType.weight }
 	var rates []float64

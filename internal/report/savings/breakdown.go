@@ -45,6 +45,9 @@ func (s *sum) add(other sum) {
 //
 // The causes take their amounts in turn, until nothing is left. First comes what init containers keep reserved, then the account's own
 // causes, and last the ordinary headroom above the usage. Codes with the same remedy are merged, so that each cause appears once.
+//
+// For example, a service requests 10 GiB, is recommended 6, and uses 2. So 4 GiB are freed, and 4 stay idle. If a page cache accounts for
+// up to 3 GiB, it gets those, and the last GiB is headroom.
 func (a *Account) split() (s sum, parts []Kept) {
 	s = sum{services: 1, requested: a.Totals.Current, freed: a.Totals.Freed()}
 	staying := s.requested.minus(s.freed)

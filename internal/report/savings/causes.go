@@ -31,9 +31,15 @@ type Kept struct {
 // KeptBy returns the causes that keep the requests of a service above its usage, in the order in which they would have to be removed to
 // free anything. The totals are those of its recommendation.
 //
-// First come the obstacles that forbid a recommended scale-down. Then comes the advice on what the owner could change, such as a smaller
-// heap. Then come the floors, which are lower bounds such as for a past OOM kill, the highest first. The amounts may add up to more than is
-// idle, and the caller cuts them off there.
+// The causes come in these groups:
+//  1. The obstacles that forbid a recommended scale-down, each with the amount that it withholds.
+//  2. The advice on what the owner could change, such as a smaller heap, with the amount that it would free.
+//  3. The floors, which are lower bounds such as for a past OOM kill, the highest first. If usage calls for 1 GiB, a heap keeps 3 GiB and
+//     an OOM kill 4 GiB, the kill accounts for 1 GiB and the heap for 2 GiB.
+//  4. After the floors of each resource, a cause that takes all the rest, if there is one (inPlaceOfHeadroom).
+//  5. Entries without an amount, which only replace the next step of a cause (stepsFor).
+//
+// The amounts may add up to more than is idle, and the caller cuts them off there.
 func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept []Kept) {
 	resources := []size.Resource{size.CPU, size.Memory}
 	for _, r := range resources {
@@ -49,7 +55,7 @@ func KeptBy(p *recommender.Policy, d *recommender.Decision, totals Totals) (kept
 	for _, r := range resources {
 		all, counted := totals.Recommended.get(r), advised.get(r)
 		// Each surplus is the part of one replica's request that one floor keeps, and is scaled here to all replicas. What advice would
-		// free is listed already, so it is subtracted from the first floors.
+		// free is listed already, and must not count twice. counted is the part of it that has yet to be subtracted from a floor.
 		for _, surplus := range d.Surplus(r) {
 			amount := all * float64(surplus.Amount) / float64(d.Recommended.Get(r))
 			if amount > counted {

@@ -14,8 +14,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file looks back over a period, and computes what would have been saved if each recommendation had been followed at once, and how
-// long the changes that were made had been waiting. A service is one container of a workload.
+// This file looks back over a period, and computes two things for each service, which is one container of a workload:
+//   - compare finds what would have been saved if each recommendation had been followed at once, as an average over time. If 4 GiB less
+//     were recommended for half of the time, that is 2 GiB.
+//   - delays finds how long the changes that were made had been waiting. If less memory was recommended from Monday on, and was set on
+//     Thursday, that is one change with a delay of three days.
+//
+// Both read a list of model.Past, oldest first. Each entry has the current and the recommended size from its time until the next entry.
 
 // maxNamed is how many services a query lists by name. For more, it gets no names, and reads the rows of all services.
 const maxNamed = 1000
@@ -80,9 +85,9 @@ func Read(
 	return services, now.Sub(begin), nil
 }
 
-// withNeededMemory handles a service that has more memory than its policy's maximum, and needs it. The maximum is recommended, but that
-// memory is never taken away, so it is no saving. Clients would normally learn this from the reason MemoryNeeded, but a ServiceSavings has
-// no reasons. So the result recommends the current memory instead.
+// withNeededMemory handles a service that has more memory than its policy's maximum, and needs it. The maximum is recommended, but the
+// memory above it is never taken away, so it is no saving. A recommendation says that with the reason MemoryNeeded. The message that Read
+// returns has no reasons, so its clients would count a saving. To prevent that, the result recommends the current memory.
 func withNeededMemory(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if !model.HasReason(r, reason.MemoryNeeded) {
 		return r

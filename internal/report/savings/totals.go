@@ -12,6 +12,9 @@ import (
 
 // Totals is what all replicas of a service request on average, at the current and at the recommended size. A service is one container of a
 // workload.
+//
+// For example, Current is 10 GiB and Recommended is 4 GiB, so Saved returns 6 GiB. If the policy forbids that scale-down, the 6 GiB are
+// Withheld, and Freed returns 0. They are Reserved instead if the scale-down is allowed, but an init container keeps the old request.
 type Totals struct {
 	Current, Recommended Amount
 	Reserved             Amount // the part of the reduction that the pods go on reserving for an init container
@@ -50,8 +53,10 @@ type Resize struct {
 // init container with other requests needs no handling here, because no size below its request is recommended.
 func (r Resize) Totals() Totals {
 	totals, allowed := r.totalsWith(r.Recommended), r.allowed()
+	// Withheld is how much more the allowed size requests than the recommended one.
 	totals.Withheld = r.totalsWith(allowed).Recommended.minus(totals.Recommended)
 	if r.InitFollows {
+		// givenUp is what each remaining replica no longer requests. NewTotals only multiplies that by the replicas.
 		givenUp := size.Size{
 			CPUMillis:   max(r.Current.CPUMillis-allowed.CPUMillis, 0),
 			MemoryBytes: max(r.Current.MemoryBytes-allowed.MemoryBytes, 0),

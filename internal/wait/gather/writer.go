@@ -11,9 +11,19 @@ import (
 // Many small inserts cost ClickHouse far more than one large insert. So a Writer makes calls wait for the next tick, and stores their items
 // as one batch. A Tick allows one insert in each interval.
 //
-// Waiting pays only if other calls join. A client that makes each call after the last one has returned, which is called a series here,
-// would only be slowed down. So a Writer stores the further calls of a series at once, and pauses its waiting after batches that stayed
-// small.
+// Waiting pays only if other calls join. A client that makes each call after the last one has returned would be slowed down to one call in
+// each interval. Such calls are called a series. So Write stores a call at once and alone in these cases, in this order:
+//  1. The call is as large as a full batch, or its deadline leaves no time to wait (hasTime).
+//  2. The call continues a series (continueSeries). noteReturn records in Writer.returned when a caller's only call has returned. If that
+//     caller is back within seriesGap, it skips the wait, even while a batch is open.
+//  3. No batch is open, and the tick allows an insert now (join).
+//  4. No batch is open, the call is small, and the Writer has paused its waiting (join). storeAfter sets Writer.pausedUntil when a batch
+//     has waited and still has too few items. It tolerates one such batch after a large one (wasWorthIt).
+//
+// Cases 2 and 4 both protect a series. Case 2 needs the name of the caller, and works however busy the Writer is. Case 4 needs no name, but
+// works only while the batches of all callers together stay small.
+//
+// Any other call joins the open batch, or opens one. A batch is stored at the next tick, or earlier if it is full or a call is hurried.
 
 const (
 	// storeTime is how long an insert is expected to take at most. A call waits for a batch only if its deadline leaves that much time
@@ -32,9 +42,8 @@ type Writer[Item any] struct {
 	Store func(context.Context, []Item) error
 	// Full is the sum of the calls' weights at which a batch is stored without waiting for the tick.
 	Full int
-	// Enough is how many items a batch needs for its wait to have been worth it. After smaller batches, the Writer stops waiting for
-	// pauseTime. Otherwise a lone client that makes each small call after the last has returned would be slowed down to one call in each
-	// interval.
+	// Enough is how many items a batch needs for its wait to have been worth it. After smaller batches, calls with fewer items than this
+	// open no batch for pauseTime.
 	Enough int
 	// IsOutage reports whether an error is not caused by any item, as when the database is down. After any other error, each call of the
 	// batch is stored again alone, so that one bad item does not fail the others.
@@ -54,7 +63,7 @@ type Call[Item any] struct {
 	// Hurry ends the wait when it is closed. It is optional.
 	Hurry <-chan struct{}
 	// Callers are optional names that may identify who is calling. They let the Writer recognize a series, so that only its first call
-	// waits. The pause after small batches does not help such a caller while other clients keep the batches large.
+	// waits.
 	Callers []string
 }
 
@@ -88,6 +97,7 @@ func (w *Writer[Item]) Write(ctx context.Context, call Call[Item]) error {
 	if b.err == nil || w.IsOutage(b.err) {
 		return b.err
 	}
+	// The batch may have failed for an item of another call.
 	return w.Store(ctx, call.Items)
 }
 

@@ -1,10 +1,18 @@
 // Package keda is an external scaler for KEDA. Its metric is the number of replicas that a workload should have. KEDA creates a
 // HorizontalPodAutoscaler (below, "the autoscaler") for that metric, and the autoscaler sets the replicas.
 //
-// The autoscaler enforces any number that the metric reports. So the metric reports the recommendation's target only for a limited time:
-// from when the agent, which limits the rate of changes, calls Apply, until the workload has the target or the server withdraws it. At all
-// other times the metric reports the workload's present replicas, so that nothing changes. There is one exception: if the autoscaler has
-// changed the replicas although nobody asked for that, as it may during a rollout, the metric keeps reporting the earlier number.
+// The autoscaler enforces any number that the metric reports. But a recommendation's target may be applied only when the agent, which
+// limits the rate of changes, allows it. So answerFor reports the first of these numbers that exists:
+//  1. The target of a change that the agent has allowed (Scaler.changes). Apply adds the entry. Observe removes it when the server's next
+//     recommendation no longer asks for that change.
+//  2. The earlier replicas, if the autoscaler has changed them although nobody asked for that (Scaler.drifted). That happens during
+//     rollouts, and noticeDrift detects it.
+//  3. The workload's present replicas, so that nothing changes.
+//
+// For example, a workload has 5 replicas, and the target is 8. The metric stays 5 until the agent calls Apply, and is 8 from then on.
+//
+// By default the autoscaler ignores a metric within 10 % of the number of pods, which is called its tolerance. answerFor and answer.value
+// adjust the number where that would leave the workload with too few or too many pods.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package keda
@@ -295,6 +303,7 @@ func (s *Scaler) Apply(_ context.Context, r *tidemarkv1.Recommendation) (*tidema
 		return nil, relay.Wait("%s: %w", a, err)
 	}
 
+	// present is what the workload has now, wanted is the recommended change, and allowed is that change within the autoscaler's bounds.
 	present, wanted := current.spec, changeOf(r)
 	allowed := wanted.within(a)
 	s.mu.Lock()
@@ -418,8 +427,8 @@ func (s *Scaler) answerFor(object types.NamespacedName) (answer, error) {
 		result = answer{replicas: allowed.to, isChange: true}
 	}
 	// If a few pods are missing, an autoscaler with a tolerance lowers the replicas to the number of remaining pods, so the missing ones
-	// never come back. Only a metric beyond its tolerance prevents that. The workload may then have too many replicas for a while, which is
-	// the lesser harm.
+	// never come back. With 19 of 20 pods, a metric of 20 is within 10 %, and the replicas become 19. So the metric reports 21, which is
+	// beyond the tolerance. The workload may then have too many replicas for a while, which is the lesser harm.
 	if a.isTolerant && !result.isChange && present.pods < result.replicas {
 		result.replicas = max(result.replicas, present.pods+present.pods/10+1)
 		return result, nil

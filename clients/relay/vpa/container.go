@@ -16,9 +16,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file decides what the status of a VerticalPodAutoscaler says about one container. Tidemark's recommendation has a target, which is
-// the size to apply now. The code finds the parts of that change that VPA can make, writes them as a target and bounds in VPA's format, and
-// counts the pods that have the new size.
+// This file decides what the status of a VerticalPodAutoscaler says about one container. Tidemark's recommendation asks for a change from a
+// current size to a target. A step is that change for one request, of CPU or of memory.
+//  1. possibleSteps finds the steps that VPA can make, and cuts them to its minAllowed and maxAllowed.
+//  2. status turns the steps into the container's entry in the status. VPA's updater changes a pod whose request is outside the bounds of
+//     that entry. So a raise from 1Gi to 2Gi is written as a target and a lowerBound of 2Gi, and a decrease as a target and an upperBound.
+//     Without a step, the entry repeats what the pods have (kept).
+//  3. progress counts the pods that have the new size.
+//
+// Two things are called policy. c.policy is the container's entry in VPA's resourcePolicy. "The policy" in error messages is Tidemark's own
+// configuration for the service.
 
 // dimension is a resource that VPA sets. Amounts of CPU are in millicores, and amounts of memory in bytes.
 type dimension corev1.ResourceName

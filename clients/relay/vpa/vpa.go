@@ -4,9 +4,15 @@
 // Tidemark's server makes a recommendation for each service, which is one container of a workload. A recommendation's target is the size to
 // apply now. An agent watches the recommendations, limits the rate of changes, and calls this package to apply them.
 //
-// A status never expires, and VPA acts on it whatever its conditions say. So the status contains the target only for a limited time: from
-// when the agent calls ApplyWithLimits until the server withdraws the target. At all other times the status repeats the present requests of
-// the pods, which new pods then get too.
+// A status never expires, and VPA acts on it whatever its conditions say. So the status contains the target only while a change is allowed.
+// A raise from 1Gi to 2Gi goes as follows:
+//  1. Observe stores the recommendation. The status still repeats the pods' present request of 1Gi, which new pods get too.
+//  2. The agent allows the change, and calls ApplyWithLimits. That writes 2Gi into the status. The agent repeats the call until all pods
+//     have 2Gi.
+//  3. The server withdraws the target. The status repeats the pods' request again, which is now 2Gi.
+//
+// Only ApplyWithLimits starts a change. The workers (work) rewrite a status whenever a pod, an autoscaler or a recommendation changes, but
+// they only continue or end a change that the status already asks for. Both write through publish.
 //
 // This package is not part of Tidemark's stable API, and may change in any release.
 package vpa

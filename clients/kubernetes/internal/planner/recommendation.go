@@ -15,11 +15,21 @@ import (
 )
 
 // This file answers questions about the server's recommendation: what its policy allows, in which direction it changes a resource, and how
-// urgent that is. A rescue is an urgent raise, such as after an OOM kill.
+// urgent that is. A rescue is an urgent raise, such as after an OOM kill. The note is the agent's annotation on the workload, with the size
+// for new pods and the sizes that have recently failed.
 //
-// A recommendation has three sizes: the current one, from which it was computed, the target, which is to be applied now, and the
-// recommended one, which the target may reach only later. The note is the agent's annotation on the workload. It has the size for new pods,
-// and the sizes that have recently failed.
+// A recommendation has three sizes. It was computed from fs.current. fs.target is to be applied now. recommended() is the size that the
+// target may reach only later.
+//
+// The server can keep a request close to the recent usage by resizing pods often. Such a request is said to follow:
+//   - hasFollowingCPU says that the service's CPU request follows the load in general.
+//   - followsLoad says that this one recommendation is a short-lived change of CPU.
+//   - followsUsage says that this one recommendation adapts the memory request to the usage of the last day.
+//
+// Three predicates describe a pod after an OOM kill. The first is the widest:
+//   - isShortOfMemory: the kill was within the last hour, or the container has not started again.
+//   - isKilledAtItsLimit: in addition, no resize is known to have helped.
+//   - isDown: the pod is short of memory and not ready. This differs from pod.IsDown, which says that the container is not running.
 
 const (
 	// rescueDelay is how long the agent restarts no healthy pod for a rescue. That gives the pod that was killed time to recover.
@@ -125,9 +135,12 @@ func (fs *facts) isAboveRequest(pod *replica, r pods.Resource) bool {
 	return r == pods.Memory && exceedsRequest(used.GetLatest()) && fs.ledger().HasDataBeside(pod.Replica)
 }
 
-// findAutoscaler returns a HorizontalPodAutoscaler that would react to a change of a request and that the server does not know of, or nil.
-// The server does not know of an autoscaler if none of the programs that send it data may read that object. The result is also nil for a
-// raise while the CPU is urgent, and for a raise while the autoscaler is at its maximum of replicas, because those are made all the same.
+// findAutoscaler returns a HorizontalPodAutoscaler that forbids changing a request from one amount to another, or nil. An autoscaler that
+// scales by utilization would react to the new request by changing the replicas. The result is nil in these cases:
+//   - The change is a raise, and the need for CPU is urgent.
+//   - The server knows of the autoscaler, and has allowed for it. The server does not know of it if none of the programs that send it data
+//     may read that object.
+//   - The autoscaler cannot react: its minimum equals its maximum, or the change is a raise and the workload is at the maximum.
 func (fs *facts) findAutoscaler(r pods.Resource, from, to int64) *kube.Autoscaler {
 	if to > from && model.IsUrgent(fs.Recommendation, size.CPU) {
 		return nil

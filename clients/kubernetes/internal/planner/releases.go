@@ -12,11 +12,18 @@ import (
 )
 
 // A release is one version of a workload's pod template. Two releases may run side by side for days, when a rollout is stuck, paused or a
-// canary, and the earlier one has the traffic meanwhile. If only the later release is OOM-killed, the pods of the earlier one do not need
-// its raise. This file has the rules for such pods, and for rollouts that the agent's raises would block.
+// canary, and the earlier one has the traffic meanwhile. The agent stores only one size for new pods (the noted size), in its annotation on
+// the workload (the note). Its webhook gives that size to new pods. This file handles three problems that arise from that:
 //
-// The successor of a pod is the pod that the controller creates in its place. The note is the agent's annotation on the workload. It has
-// the noted size, which the agent's webhook gives to new pods, and the goal, which is the size that all pods should reach.
+//  1. Only the later release needs more memory. For example, v1 runs well with 1Gi, and v2 is OOM-killed and raised to 4Gi. The server then
+//     names v1 and its 1Gi in the recommendation's EarlierReleases. checkEarlierRelease limits the running pods of v1, and WithinRelease
+//     its new pods.
+//  2. The later release has other memory in its template (note.IsEdited), so the note is reset to that memory. But the successor of a pod,
+//     which the controller creates in its place, may still come from the earlier template. nextSizeOf predicts its size. The note can have
+//     a minimum memory for such pods, which unblockEarlierTemplate removes if they cannot start with it.
+//  3. The raises of a broken release have filled a quota, so the fix cannot start a pod. unblockRollout takes a raise back.
+//
+// An amount is a request and a limit. Its capacity is the limit, or the request if there is no limit.
 
 // checkEarlierRelease refuses to give a pod of an earlier release memory that only a later release needs. Those raises could fill a quota
 // or a node, and the next release, which has the fix, would then find no room.
@@ -77,8 +84,9 @@ func (fs *facts) successorWouldLoseRescue(pod *replica) bool {
 	return fs.isShortOfMemory(pod) && fs.successorUsesEarlierTemplate(pod)
 }
 
-// nextSizeOf returns the size with which the successor of a pod would start. A successor from an earlier template gets the goal's memory,
-// and not that of the edited template.
+// nextSizeOf returns the size with which the successor of a pod would start. Normally that is the noted size (nextSize), limited to what
+// the pod's release needs. A successor from an earlier template does not get the memory of the edited template. It gets the pod's memory,
+// raised to the size that the agent wants all running pods to reach (confirmedGoal).
 func (fs *facts) nextSizeOf(pod *replica) pods.Size {
 	size := fs.nextSize()
 	if !fs.successorUsesEarlierTemplate(pod) {

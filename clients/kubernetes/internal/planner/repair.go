@@ -10,9 +10,15 @@ import (
 )
 
 // This file works around a bug of some kubelets. If a container is down while its memory limit is raised, they report success but do not
-// update the pod's cgroup, so the container is OOM-killed at the old limit again. Any further resize of memory while a container of the pod
-// runs repairs the cgroup. The agent therefore adds a few Ki to the limit, which is called a nudge. If that is not possible, it replaces
-// the pod.
+// update the pod's cgroup. The cgroup is then called stale. For example, a container is OOM-killed at 1Gi, is raised to 2Gi during its
+// backoff, and is killed at 1Gi again.
+//
+// Any further resize of memory repairs the cgroup, provided that some container of the pod runs at that moment. The agent therefore adds
+// 4Ki to the limit, which is called a nudge. The parts work together as follows:
+//  1. Before a raise, withNudges makes sure that there is room for later nudges.
+//  2. After the raise, staleCgroup says whether the new limit may not be in force. It relies on pods.Cgroups, which watches the pods.
+//  3. repair nudges the pod. If that is not possible, it replaces the pod.
+//  4. awaitCgroups keeps the change from counting as applied until no cgroup is stale.
 //
 // The workaround can be deleted, together with pods.Cgroups, when all supported versions of Kubernetes have the fix. pods.HasCgroupFix
 // lists the versions that have it.
@@ -43,9 +49,14 @@ func (r *repairer) needsRepair(pod *replica) bool {
 
 func (r *repairer) repairCgroup() *Action { return r.firstAction(r.repair) }
 
-// repair takes the next step to bring a memory limit into force. In order of preference, it nudges the container while it runs, nudges a
-// running container beside it, or replaces the pod. cgroup is what the agent has observed of the pod since the resize, such as the number
-// of nudges and the time of the last one.
+// repair takes the next step to bring a memory limit into force. It returns nil if it has to wait. There are four cases:
+//  1. The container runs: nudge it.
+//  2. It is down, and has not run since the resize: wait for its next run.
+//  3. It has been killed again, and another container of the pod runs: nudge both.
+//  4. Otherwise replace the pod.
+//
+// cgroup is what the agent has observed of the pod. Its Restarts is the pod's number of restarts at the resize, Nudges counts the nudges
+// since then, and Nudged is the time of the last one.
 func (r *repairer) repair(pod *replica) *Action {
 	cgroup, _ := r.staleCgroup(pod)
 	if !r.needsRepair(pod) {
@@ -57,9 +68,11 @@ func (r *repairer) repair(pod *replica) *Action {
 	}
 	mayNudge := !pod.IsResizing() && cgroup.Nudges < kube.MaxNudges
 	if running := pod.ContainerStatus.State.Running; running != nil {
-		// The nudges may have been used up on runs that died at once. The container is nudged anyway if its present run has lasted a moment
-		// and has had no nudge, or if it has kept running for long since the last nudge. Neither applies if this node has recently refused
-		// a resize of memory, which the agent's annotation on the workload (the note) records.
+		// Normally a pod gets at most MaxNudges. They may all have been spent on runs that died at once, so there are two exceptions:
+		//   - isNewChance: the present run has lasted a moment, and has had no nudge yet.
+		//   - hasSurvived: the container has kept running for long since the last nudge.
+		// Neither applies if this node has recently refused a resize of memory. The note, the agent's annotation on the workload, records
+		// that.
 		isNewChance := r.since(running.StartedAt.Time) >= PollInterval && cgroup.Nudged.Before(running.StartedAt.Time)
 		hasSurvived := min(r.since(running.StartedAt.Time), r.since(cgroup.Nudged)) > BlockedInterval
 		failure := r.note.ResizeFailure()
@@ -199,8 +212,9 @@ func (fs *facts) staleCgroup(pod *replica) (pods.Cgroup, bool) {
 	return cgroup, pod.Size[pods.Memory].Limit > cgroup.Limits[fs.Container]
 }
 
-// withNudges adds nudgeRoom to a raise of memory if any replica may need a repair, so that the raise leaves room for the nudges. That
-// applies to the raises of all replicas, also to one that has been lowered for another pod and whose kubelet cannot lower its limit.
+// withNudges returns the amount for which a raise of memory has to find room. If any replica may need a repair, that is the raise plus
+// nudgeRoom. The addition applies to all replicas. A limit also counts as raised if it is only above the pod's spec: the agent may have
+// lowered that spec for another pod, while the kubelet could not lower the limit.
 func (ft *fitter) withNudges(pod *replica, r pods.Resource, amount pods.Amount) pods.Amount {
 	if r != pods.Memory || amount.Limit <= min(pod.Granted[r].Limit, pod.Size[r].Limit) || ft.findPod(ft.mayNeedRepair) == nil {
 		return amount

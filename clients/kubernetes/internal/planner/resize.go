@@ -14,13 +14,24 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// resizer brings each pod to its Wanted size, in place where that is possible. Raises are made at once (grow). Whatever lowers a resource
-// or restarts a ready container is done one pod at a time, while all replicas are ready (shrink). If a pod cannot be resized in place, the
-// resizer has all pods replaced through their template.
+// resizer brings each pod from the size in its spec (pod.Size) to the size that the planner has chosen for it (pod.Wanted), in place where
+// that is possible. The planner calls the methods in this order and executes the first action that it gets. It then starts over. A method
+// returns nil if it has nothing to do.
+//  1. grow makes the raises, without waiting for other replicas.
+//  2. handleRejectedRaise deals with a raise that the API server has rejected in grow.
+//  3. awaitResizes waits for the kubelets.
+//  4. shrink makes the changes that lower a resource or restart a ready container, one pod at a time.
+//  5. shrinkFollowers lowers the init containers that have the main container's size.
+//  6. moveToLargerNodes deals with a pod that has outgrown its node.
 //
-// A pod's Size is the one in its spec, and its constraint says why Wanted is less than the pod should have. The note is the agent's
-// annotation on the workload. It has the goal, which all pods should reach, and the noted size, which the agent's webhook gives to new
-// pods.
+// For example, three pods go from 2 cores and 1Gi to 1 core and 2Gi. grow gives all three the 2Gi, one right after the other. shrink then
+// lowers the CPU of one pod, and goes on to the next when all are ready and resized.
+//
+// If a change is impossible in place, the resizer calls templateChanger.rollOut. That writes the size into the pod template, so that all
+// pods are replaced, or it returns a refusal.
+//
+// pod.constraint says why Wanted is less than the pod should have, such as a full node. The note is the agent's annotation on the workload.
+// It has two sizes: the goal, which all running pods should reach, and the noted size, which the agent's webhook gives to new pods.
 type resizer struct {
 	*facts
 
@@ -106,7 +117,8 @@ func (rs *resizer) handleRejectedRaise() *Action {
 	return rs.explainer.explainUnapplied()
 }
 
-// immediateSize returns the size that a pod can get now, without waiting for the other replicas.
+// immediateSize returns the size that a pod can get now, without waiting for the other replicas. It starts from Wanted and leaves out three
+// things: a change of CPU while the container is down, decreases, and changes that restart the container. Each has exceptions.
 func (rs *resizer) immediateSize(pod *replica) pods.Size {
 	size := pod.Wanted
 	isDownUnderLimit := pod.IsDown() && pod.Size[pods.CPU].Limit > 0
@@ -239,11 +251,12 @@ func (rs *resizer) shrinkOrder(a, b *replica) int {
 	return cmp.Or(pods.LeaderLast(a.Replica, b.Replica), cmp.Compare(rank(a), rank(b)))
 }
 
-// resizePod returns the action that resizes a pod in place, together with the writes of the note, the agent's annotation on the workload.
-//
-// The note with the goal is written before the resize. The exception is the raise of a pod that was OOM-killed: nothing may delay that, and
-// a restarted agent would derive the same goal. The note gives a raise to new pods only after the resize, when the API server has accepted
-// the size for a running pod.
+// resizePod returns the action that resizes a pod in place. The action also writes the note, the agent's annotation on the workload, up to
+// twice:
+//   - Before the resize, it stores the goal. The raise of a pod that was OOM-killed skips this write: nothing may delay that raise, and a
+//     restarted agent would derive the same goal.
+//   - After a raise, it stores the raised size for new pods. That comes last, so that the API server has accepted the size for a running
+//     pod.
 func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) *Action {
 	var raised pods.Size
 	for _, r := range pods.Resources {
@@ -263,6 +276,7 @@ func (rs *resizer) resizePod(pod *replica, size pods.Size, delay time.Duration) 
 	// If an operator manages the pod, dry runs first check that the operator would accept a lower amount.
 	writes = append(rs.fitter.operatorDryRuns(pod.Size, size), writes...)
 	action := write(ResizedPod, delay, "resized the pod "+pod.Name+" in place", writes...).withResize(pod.Size, size)
+	// A new pod that the webhook has missed only catches up with the noted size, which is reported by an Event of its own.
 	if rs.podSizer.missedNotedSize(pod) && size.HasRequestsOf(rs.note.Size()) && !pod.CreationTimestamp.Time.Before(rs.note.ChangeTime()) {
 		action.Event, action.Reason = SizedNewPod, "gave the new pod "+pod.Name+" the noted size of "+size.String()
 	}

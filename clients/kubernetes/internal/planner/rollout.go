@@ -42,6 +42,10 @@ type templateChanger struct {
 //
 // It first rules out the workloads whose template the agent never changes. It then cuts the target to what new pods can get. If the
 // template has that size already, it waits for the rollout. Last, it checks that the pods may be replaced now.
+//
+// It works with three sizes. inTemplate is what the template says now. from is what the pods really have, which differs after resizes in
+// place. newSize is the target, cut to what quotas and nodes allow. For example, the template says 1Gi, the pods were resized to 2Gi, and
+// the target is 4Gi. If a quota allows only 3Gi, the template goes from 1Gi to 3Gi.
 func (c *templateChanger) rollOut(why string) *Action {
 	w, declared := c.Workload, c.set.Declared()
 	need := "its pods have to be replaced (" + why + ")"
@@ -71,6 +75,7 @@ func (c *templateChanger) rollOut(why string) *Action {
 		from = inTemplate
 	}
 	newSize, constraint := c.fitter.fitSuccessors(c.set.Replicas, from, c.forTemplate(from.Resized(c.target)))
+	// revision() identifies the recommendation. So this says that the agent has changed the template for this very recommendation.
 	isForThisRevision := w.Template.Annotations[revisionAnnotation] == c.revision() && c.isOwnRollout()
 	if w.RollingOut && isForThisRevision {
 		// Keep the size during the rollout. The usage of quotas varies meanwhile, so a part that did not fit might only seem to fit.
@@ -94,6 +99,8 @@ func (c *templateChanger) rollOut(why string) *Action {
 			return refuse("its pods were replaced, but do not have the size of the template: no node had room, or a webhook changes them")
 		}
 	}
+	// The first obstacle stops the rollout: another program would undo the change or owns the template, the scale-down is out of date, the
+	// update strategy would not reach all pods, or the pods must not restart now.
 	obstacle := cmp.Or(c.checkTemplateKept(), c.podSizer.checkScaleDown(), c.guard.checkController(), checkStrategy(w, why), c.guard.checkRestart(need), c.guard.checkRescueOver(need))
 	obstacle = cmp.Or(obstacle, c.guard.checkFieldOwnership(c.templateResources()))
 	// Do not start a rollout while a pod is unschedulable for another reason than its size. The rollout would hang, and during a rollout
@@ -184,9 +191,11 @@ func (c *templateChanger) changeTemplate(size pods.Size) []Write {
 // restoreTemplate returns the write that gives the template its resources from before the agent's rollout, and whether that write may be
 // made.
 //
-// Only the note remembers those resources, and whoever may edit the workload can write any size into the note. So a size above what the
-// service is known to have had needs two more checks. The template must be as the agent has left it, or else the result is false. And the
-// write's fields From and To are set, which makes the agent first check by a dry run that a new pod would be admitted with the size.
+// Only the note remembers those resources. Whoever may edit the workload can forge the note, and so could make the agent write any size.
+// The size is trusted if the service is known to have had as much, in a template, in a pod or according to the server. A larger size needs
+// two more checks:
+//   - The template must be as the agent has left it. Otherwise the result is false.
+//   - A dry run must show that a new pod would be admitted with the size. Setting From and To in the write asks the agent for that dry run.
 func (c *templateChanger) restoreTemplate() (SetTemplate, bool) {
 	rollback := c.note.Rollback()
 	template, restored := c.setTemplate(rollback.Resources, rollback.Revision), pods.SizeOf(rollback.Resources)

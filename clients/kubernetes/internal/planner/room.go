@@ -13,13 +13,17 @@ import (
 // schedulerBackoff is how long the scheduler may take to try a pod again that has become smaller.
 const schedulerBackoff = 10 * time.Second
 
-// roomChecker checks whether a size fits on nodes, under ResourceQuotas and within LimitRanges. The package room computes what is free. The
-// roomChecker adds which other replicas need a share of that, such as those that have yet to start. Each check returns nil if the size
-// fits, and otherwise an Action that names the obstacle.
+// roomChecker checks whether a size fits on nodes, under ResourceQuotas and within LimitRanges. Each check returns nil if the size fits,
+// and otherwise an Action that names the obstacle. Room is free capacity, and a budget is one node or one entry of a quota.
 //
-// Room is free capacity, and a budget is one node or one entry of a quota. nextSize is the size that the agent's webhook gives to new pods.
-// It comes from the note, the agent's annotation on the workload, which also has the template's size and the earlier sizes (fallbacks) that
-// new pods get if they cannot start.
+// b.account() computes what is free. The roomChecker decides which other replicas need a share of that. For example, a quota has 3Gi free,
+// and a workload runs two of its three replicas, with 1Gi each. One pod could have all 3Gi more, but the third replica could then never
+// start. So a raise has to leave room for two kinds of absent replica:
+//   - Missing replicas have no pod yet. They need room under the quotas.
+//   - Returning replicas (returningPods) are about to be scheduled. They need room on a node.
+//
+// A new pod can have three sizes, which are all in the note, the agent's annotation on the workload. The agent's webhook gives it nextSize.
+// If the pod cannot start with that, the agent tries earlier sizes (note.Fallbacks), and last the template's size (note.Template).
 type roomChecker struct {
 	*facts
 
@@ -76,9 +80,9 @@ func (fs *facts) mayPreemptInPlace(pod *replica) bool {
 	return pod.IsCritical() || (room.MayPreempt(pod.Pod) && fs.requireConstraints().ResizesPreempt)
 }
 
-// returningPods returns the absent replicas that may come back to a node, and for which a raise has to leave room there. Some are just
-// being replaced. Others are refused or find no node because of a size from the agent. Those come back with an earlier size, and in the end
-// with the template's.
+// returningPods returns the replicas that may soon need a node, so that a raise has to leave room for them there. It counts missing
+// replicas that are probably just being replaced, and Pending pods that still have a chance to be scheduled. A pod that cannot start with a
+// size from the agent comes back with a smaller one. So the room is computed for the first fallback, if there is one.
 func (b *roomChecker) returningPods() room.AbsentReplicas {
 	returning := room.AbsentReplicas{Size: append(b.note.Fallbacks(), b.nextSize())[0], Least: b.note.Template()}
 	// A pod with a high priority would preempt others instead of waiting for a smaller size, and the webhook may not know of a raise yet.
@@ -86,8 +90,11 @@ func (b *roomChecker) returningPods() room.AbsentReplicas {
 	if room.MayPreempt(b.sampleNewPod().Pod) {
 		returning.Size = b.nextSize()
 	}
-	// A missing replica is expected back for a while after it went missing. That time is longer if the note has changed the size, because
-	// the agent may have to try each fallback. It is also expected while a pod is terminating (set.Others), and just after a fallback.
+	// Missing replicas count in three cases:
+	//   - A pod is terminating (set.Others), so its replacement is about to come.
+	//   - The replica went missing only a moment ago (awaitedFor). That time is longer if new pods get a size from the agent, because the
+	//     agent may have to try each fallback.
+	//   - The agent has just switched new pods to a fallback.
 	awaitedFor := schedulerBackoff
 	if b.note.Size() != b.note.Template() {
 		awaitedFor = maxFallbackTime
@@ -123,10 +130,11 @@ func (b *roomChecker) checkRoomForAll(replicas []*pods.Replica, raise room.Raise
 	return b.checkQuotas(replicas, b.set.CountMissing()+b.countExtraRolloutPods(), raise)
 }
 
-// countExtraRolloutPods returns how many pods beyond its replicas the workload's next rollout needs, which is 0 or 1. A rollout that allows
-// no unavailable pod has to create one first. The result is 0 if the quotas admit no such pod even now, or if the rollout has created it
-// already. A rollout that is under way needs the extra pod whatever the quotas admit now, as the pod that it has removed last may still
-// count against the quota.
+// countExtraRolloutPods returns for how many pods beyond the replicas a raise has to leave quota, which is 0 or 1. A rollout that allows no
+// unavailable pod (NeedsSurge) has to create an extra pod first, and would hang without quota for it.
+//   - If the extra pod exists already, the result is 0.
+//   - During a rollout, it is 1 whatever the quotas admit now. The pod that was removed last may still count against them.
+//   - Otherwise it is 1 only if the quotas admit the extra pod now. If they do not, the raise makes nothing worse.
 func (b *roomChecker) countExtraRolloutPods() int64 {
 	if !b.Workload.NeedsSurge || len(b.pods) > int(b.Workload.Replicas) {
 		return 0

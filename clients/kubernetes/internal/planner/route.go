@@ -11,10 +11,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// router decides which part of a recommendation is applied, and by which route: to the pods in place, or through a field of an operator's
-// custom resource. It removes from the target what must not change, and records why. The target is the size that the server asks for, and
-// rt.current is the size from which the server computed it. An empty amount in the target leaves that resource as it is, and rt.unapplied
-// is the reason that the agent reports in the end.
+// router decides which part of a recommendation is applied, and by which route. The server asks for a change from rt.current to a target.
+// The router writes nothing to the cluster. It only sets these fields, on which the rest of the planner acts:
+//   - rt.target is the size to apply. The router empties the amount of a resource that must stay as it is.
+//   - rt.replicas is the number of replicas to apply.
+//   - rt.unapplied says why a part was left out. The agent reports it once the rest is applied.
+//   - rt.field is set if the size goes into a field of an operator's custom resource, so that the operator replaces the pods.
+//   - rt.whyInPlace says why the pods of such an operator are resized in place instead.
+//
+// For example, the server asks for less CPU and more memory, but an autoscaler scales by the CPU. rt.target then keeps only the memory, and
+// rt.unapplied names the autoscaler.
 type router struct{ *planner }
 
 // chooseTarget decides which part of the recommendation is applied, and by which route.
@@ -83,8 +89,13 @@ func (rt router) keepOnlyRaises() {
 	}
 }
 
-// chooseRoute decides whether the target is written into the custom resource, or goes to the pods in place. It sets rt.field in the first
-// case, and rt.whyInPlace in the second.
+// chooseRoute decides whether the target is written into the custom resource (rt.field), or goes to the pods in place (rt.whyInPlace). The
+// field is preferred. But a change of it replaces the pods, so the pods are resized in place if:
+//   - the field cannot be read, does not exist, or must not be changed by the agent;
+//   - the change is urgent or follows the load;
+//   - another service whose size the same field sets needs the present size, or forbids replacing its pods;
+//   - the new pods would find no node, or a pod is still recovering from an OOM kill;
+//   - the field has the right size already (see narrowTargetToField).
 func (rt router) chooseRoute() {
 	f, obstacle := rt.findField()
 	switch {
@@ -115,7 +126,8 @@ func (rt router) chooseRoute() {
 		return
 	}
 	inField := rt.fieldSize(f)
-	// The field may set the size of several services, and has to be large enough for all of them.
+	// inField is the size that the field has now. The field may set the size of several services, so shared is the largest size that any of
+	// them needs. newSize is what the field would get. whyKept is nil unless another service keeps the field from being lowered.
 	shared := rt.sharedField.sharedTarget(inField)
 	newSize, whyKept := inField.Resized(shared), rt.sharedField.explainNotLowered(f, shared)
 	switch {

@@ -11,10 +11,16 @@ import (
 )
 
 // One field of a custom resource may set the size of several services (containers of workloads). For example, each host of a ClickHouse
-// cluster is a StatefulSet of its own with its own recommendation, but all take their size from one pod template. These services are the
-// members of the field. The field has to be large enough for the busiest member, and a change of it replaces the pods of all members.
+// cluster is a StatefulSet of its own, but all take their size from one pod template. These services are the members of the field. Each has
+// its own recommendation, which asks for a change from its current size to a target.
 //
-// Each member has its own recommendation, with the current size from which it was computed and the target that it asks for.
+// The planner works on one member at a time, "this service", and asks three questions before it changes the field:
+//  1. Which size do all members need (sharedTarget)? The busiest decides. If the field has 8Gi, and the targets are 4Gi and 6Gi, it gets
+//     6Gi. While the second member has no target, the field keeps 8Gi, and explainNotLowered says why.
+//  2. Do the other members allow it (checkMembers)? A change of the field replaces the pods of all members.
+//  3. Is now a good time for all members (checkMembersStable)?
+//
+// A member's pods may have another size than the field, because the agent makes urgent raises in place (givenInPlace).
 
 // sharedField computes the size that all members of a field need, and checks that all of them allow a change.
 type sharedField struct{ *facts }
@@ -177,10 +183,12 @@ func (s *sharedField) sharedTarget(present pods.Size) (shared pods.Size) {
 // explainNotLowered returns why the field is not lowered although this service's target is lower. It returns nil if the field is lowered,
 // or if the target lowers nothing.
 //
-// The server limits how many services are scaled down within an hour, which is called the brake. The result is usually a refusal, so that
-// this service no longer counts against that limit and another can be scaled down. The field is then lowered for all members when the last
-// of them gets a lower target. The result is a wait only if the other member is itself waiting for the brake, because the field can be
-// lowered only while the brake lets both through.
+// The result is a refusal or a wait. The difference matters because of the brake, the server's limit on how many services are scaled down
+// within an hour. A service that waits counts against that limit, and one that was refused does not.
+//   - Usually the result is a refusal, so that another service can be scaled down. The field is lowered later, when the last member gets a
+//     lower target.
+//   - It is a wait if only the brake keeps the other member from getting a lower target. The field can be lowered only while the brake lets
+//     both through, so this service must keep its turn.
 func (s *sharedField) explainNotLowered(f *sizeField, shared pods.Size) (obstacle *Action) {
 	for _, r := range pods.Resources {
 		switch {

@@ -14,12 +14,17 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// An operator takes the size of its pods from a field of its custom resource, such as spec.resources. For an operator that the agent is set
-// up to work with, an ordinary change (neither urgent nor temporary) goes into that field, and the operator then replaces the pods. Urgent
-// raises are made in place first, and the field gets them later.
+// An operator takes the size of its pods from a field of its custom resource, such as spec.resources, and replaces the pods when that field
+// changes. For an operator that the agent is set up to work with, a size reaches the field in one of two ways:
+//   - An ordinary change goes into the field directly. changeField writes it, and awaitOperator then waits for the new pods.
+//   - An urgent raise, as after an OOM kill, is first made in place by other code. copyRaiseToField writes it into the field once the pod
+//     has recovered.
 //
-// One field may set the size of several workloads. The containers that it sizes are called its members. The target is the size that the
-// server asks for, and current is the size from which the server computed that target.
+// The agent records its last change of the field in an annotation of the resource (sizeField.last). That tells it later whether somebody
+// has undone the change, or whether the size has failed.
+//
+// The server asks for a change from c.current to c.target. One field may set the size of containers in several workloads, which are called
+// its members. It then gets the largest size that any of them needs (sharedTarget).
 
 // maxOperatorDelay is how long the agent waits for an operator that shows no rollout to replace the pods. After that time, the agent
 // resizes them in place.
@@ -75,6 +80,7 @@ func (c *fieldChanger) changeField(f *sizeField) *Action {
 		replicas = append(replicas, m.set.Replicas...)
 	}
 	present := c.fieldSize(f)
+	// fitted is the size that the members need, cut to what quotas and nodes allow for the new pods. constraint says why it was cut.
 	fitted, constraint := c.fitter.fitSuccessors(replicas, present, present.Resized(c.sharedField.sharedTarget(present)))
 	if fitted == present {
 		c.found.addUnapplied(constraint)

@@ -10,12 +10,18 @@ import (
 )
 
 // Beyond its ordinary size, which is called lasting here, a pod may have extra CPU for a while: temporary CPU during a surge of load, or a
-// boost while it starts. Both are loans, which the agent takes back when another pod needs the room. For example, a pod with 1 core gets 3
-// during a surge, and returns to 1 afterwards.
+// boost while it starts (boost.go). Both are loans, which the agent takes back when another pod needs the room.
 //
-// Only the lender (this file) and the booster (boost.go) act on extra CPU. All other parts of the planner see the recommendation and the
-// pods without it, so they can neither store it as the service's size nor restart a pod for it. The field CPU of a pod is its whole amount,
-// and Size has only the lasting part.
+// For example, a pod with 1 core gets 3 during a surge. pod.CPU, the whole amount in its spec, is then 3 cores, while pod.Size still has 1.
+// Other parts of the planner see only the lasting CPU, so they can neither store the loan as the service's size nor restart a pod for it.
+//
+// Temporary CPU goes through these steps:
+//  1. wantedCPU computes the whole CPU that a pod should have: 3 cores during the surge, and 1 afterwards.
+//  2. applyTemporaryCPU resizes one pod at a time to as much of that as checkTemporaryCPU allows. If the pod gets less, its
+//     temporaryConstraint says why.
+//  3. awaitTemporaryCPU waits for the kubelets, and then reports that constraint.
+//
+// Independently of these steps, reclaimLentCPU ends a loan early if another pod needs the room.
 
 const (
 	// retryFullNode is how long the agent waits before it asks a node again that had no room. retrySeenNode is the shorter wait of an agent
@@ -60,8 +66,9 @@ func (l *lender) wantedCPU(pod *replica) pods.Amount {
 	if isSetByPerson && (t.current == t.target || l.wasResizedSinceEvaluation(pod)) {
 		return want
 	}
-	// lent is the whole CPU that pods should have by now. The note, the agent's annotation on the workload, stores it. Without a note, a
-	// pod keeps what it has got so far. MovedTo adapts an amount to the pod, without adding or removing a limit.
+	// lent is the whole CPU that pods should have by now, the lasting part included. The note, the agent's annotation on the workload,
+	// stores it. If the note has none, the pod keeps its CPU, as far as that lies between the server's current amount and its target.
+	// want.MovedTo(x) is the amount x, adapted so that the pod neither gains nor loses a limit.
 	lent := want.MovedTo(cmp.Or(l.note.Goal().LentCPU, t.clampToChange(want)))
 	if !l.isSized(pods.CPU) { // The policy allows no raises, so nothing is lent.
 		lent = want.MovedTo(t.lasting)

@@ -22,15 +22,20 @@ const (
 	retryShortPod = 15 * time.Second
 )
 
-// withdrawer takes back resizes that the API server has accepted, but that a kubelet does not apply: it has deferred them for lack of room,
-// calls them infeasible, or reports an error.
+// withdrawer takes back resizes that the API server has accepted, but that a kubelet does not apply. Such a resize is called blocked. The
+// pod's spec (pod.Size) then differs from what the kubelet has applied (pod.Granted).
 //
-// The kubelet applies all pending changes of a pod or none. So a raise of CPU that does not fit also blocks the raise of memory after an
-// OOM kill, until the pod stops asking for the CPU.
+// The kubelet applies all pending changes of a pod or none. For example, a pod asks for 4 cores instead of 1 and, after an OOM kill, for
+// 2Gi instead of 1Gi. If the node lacks the cores, the pod gets no memory either. So the withdrawer makes it ask for 1 core and 2Gi.
 //
-// A pod's Size is what its spec asks for, and Granted is what the kubelet has applied. A pod is short of memory if it was recently
-// OOM-killed. The note, the agent's annotation on the workload, records refused sizes and the goal, which is the size that all pods should
-// reach.
+// The kubelet gives one of three reasons (pod.ResizeObstacle), which are usually handled as follows:
+//   - Deferred: the node has no room now. The pod asks for the part that fits. If none fits, the resize stays pending.
+//   - Infeasible: the node will never apply it. The pod asks for the part that fits, or goes back to Granted. If a recommendation is being
+//     applied (hasActiveChange), the resize may stay, so that the resizer sees it and replaces the pods.
+//   - Error: the kubelet has failed, and tries again by itself. The agent gives up only on lowering a memory limit (keepLimit).
+//
+// withdrawResize has the exceptions. Refused sizes are recorded in the note, the agent's annotation on the workload, so that they are not
+// asked for again at once. A pod is short of memory if it was recently OOM-killed.
 type withdrawer struct {
 	*facts
 
@@ -113,8 +118,12 @@ func (w *withdrawer) shouldStopAsking(pod *replica) bool {
 	return w.findPod((*replica).FindsNoRoom) != nil
 }
 
-// isUnwanted reports whether a pod asks for a raise that nothing calls for any more: neither the service's goal, nor the server's current
-// size or target. While the server holds back all changes, the goal and the target do not count.
+// isUnwanted reports whether a pod asks for a raise that nothing calls for any more. That is so if a request in its spec is above all of
+// these:
+//   - what the kubelet has granted;
+//   - the size from which the server has computed its recommendation (current);
+//   - the size that the server asks for (target), and the size that the agent has stored for all pods to reach (the goal). These two do not
+//     count while the server holds back all changes.
 func (w *withdrawer) isUnwanted(pod *replica) bool {
 	wanted := w.note.Goal().Size
 	if IsHeld(w.Recommendation) {

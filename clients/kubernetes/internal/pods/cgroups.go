@@ -14,14 +14,18 @@ import (
 )
 
 // Cgroups tracks pods whose cgroup may have a lower memory limit than their spec. Such a cgroup is called stale. An informer calls Observe
-// for every change of a pod.
+// for every change of a pod, and the agent asks Stale for the result.
 //
 // Some kubelets update a pod's cgroup only when they resize a running container, and report success either way
 // (kubernetes/kubernetes#138760). A container that was raised while it was down is then OOM-killed at the old limit again. The agent
 // repairs that with a nudge: it adds a few KiB to the limit while a container runs.
 //
-// A status of "running" at the time of the patch does not prove that the cgroup was updated, because the status lags the node by seconds.
-// The proof is that the memory limit in the status changes within one run of a container.
+// The agent cannot read the cgroup, so every raise counts as stale until there is proof. A status of "running" at the time of the patch is
+// no proof, because the status lags the node by seconds. The proof is that the limit in the status changes within one run of a container.
+// For example:
+//  1. The spec goes from 1Gi to 2Gi while the container is down. The pod enters the map stale, with 1Gi as the limit in force.
+//  2. The container starts, and its status says 2Gi. That proves nothing, so the entry stays.
+//  3. The agent nudges it, and the status changes to 2Gi plus 4Ki in the same run. Now 2Gi is in force, and the entry is deleted.
 type Cgroups struct {
 	mu          sync.Mutex
 	stale       map[types.UID]Cgroup

@@ -40,14 +40,18 @@ func (w *Workload) DeclaredInit(pod *corev1.Pod) (containers []corev1.Container)
 	return containers
 }
 
-// FollowersOf returns which init containers of a pod follow a container. It compares them with that container's size in the template. Its
-// size in the pod is of no use, because it may have been resized since, even to exactly the size of an init container.
+// FollowersOf returns which init containers of a pod follow a container. An init container follows in a resource in either of two cases:
+//   - It is declared with the same amount as the container has in the template (isDeclaredAlike). The container's size in the pod is of no
+//     use, because it may have been resized since, even to exactly the size of an init container.
+//   - An annotation of the pod says so (hasFollowed). This is for a custom kind, where the init container may be known only from the pod,
+//     in which the agent's webhook has changed its size already.
 func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 	declared, found := FindContainer(&w.Template.Spec, container), Followers{}
 	if declared == nil {
 		return nil
 	}
-	// The note is the agent's annotation on the workload. It no longer applies to a resource that a person has changed in the template.
+	// stored is the note, the agent's annotation on the workload. isNoted says for each resource whether the note still applies. It does
+	// not once a person has changed that resource in the template.
 	stored := cmp.Or(kube.ReadNote(w.Annotations, container), &kube.Note{})
 	isNoted := stored.HoldsFor(declared.Resources)
 	for _, init := range w.DeclaredInit(pod) {
@@ -65,7 +69,7 @@ func (w *Workload) FollowersOf(container string, pod *corev1.Pod) Followers {
 		for _, r := range Resources {
 			// For a custom kind, the agent's webhook records on the pod in which resources it has made the init container follow.
 			hasFollowed := w.IsCustom() && strings.Contains(pod.Annotations[kube.InitPrefix+init.Name], r.String())
-			// The note may say that the two sizes are independent although they are equal.
+			// The two sizes may be equal only by chance, after the agent has changed the container's. The note's OwnInit records that.
 			hasOwnSize := isNoted[r] && stored.OwnInit[init.Name][r]
 			isDeclaredAlike := follows[r] && !hasOwnSize
 			follows[r] = hasFollowed || isDeclaredAlike

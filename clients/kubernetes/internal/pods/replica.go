@@ -19,6 +19,14 @@ import (
 //
 // The container's CPU may have two parts. Lasting CPU belongs to its size. Extra CPU is there only for a while: either temporary CPU for a
 // surge of load, or a boost while the container starts.
+//
+// For example, a container with a size of 1 core has 3 during a surge. The field CPU is then 3 cores, while Size, Granted and Wanted have
+// 1. NewReplica cannot tell the parts apart, so all CPU counts as lasting until the caller calls SetLastingCPU.
+//
+// Several methods describe a resize by the agent. Each is a special case of the one before:
+//   - AwaitsAgentResize: the kubelet has not applied it yet.
+//   - IsResizeBlocked: the kubelet also names an obstacle.
+//   - IsDeferred: that obstacle is a lack of free capacity. For a raise with any other obstacle, IsRefusedForGood is true instead.
 type Replica struct {
 	*corev1.Pod
 
@@ -306,9 +314,9 @@ func (r *Replica) Total(resource Resource, amount Amount) Amount {
 	if r.totals == nil {
 		r.totals = r.extremeTotals(nil)
 	}
-	// Kubernetes' own formula is evaluated only twice: with an empty container (least), and with hugeAmount in it (most). most minus
-	// hugeAmount is what the rest of the pod adds to the container. The total is that plus the amount, but never below least, which a large
-	// init container may decide.
+	// Kubernetes' own formula is evaluated only twice: with an empty container (least), and with hugeAmount in it (most). Any other total
+	// follows from those. With a sidecar of 100m and an init container of 500m, least is 500m and most is hugeAmount plus 100m. So the
+	// total is the amount plus 100m, but at least 500m.
 	least, most := r.totals[0][resource], r.totals[1][resource]
 	total := Amount{Request: max(least.Request, most.Request-hugeAmount+amount.Request)}
 	if amount.Limit > 0 {

@@ -10,10 +10,17 @@ import (
 )
 
 // Account answers whether a raise of one service (a container of a workload, in all its replicas) fits into the quotas of its pods and on
-// the nodes that those pods run on.
+// the nodes that those pods run on. A budget is one node or one entry of a quota, and a balance is a budget with what is free of it.
 //
-// All raises of one change have to fit together, so each replica counts with its Wanted size, which it is about to get. The methods that
-// begin with FindFull return the first budget (a node or an entry of a quota) that has no room for a raise, or nil if the raise fits.
+// The methods that begin with FindFull return the first budget that has no room, or nil if the raise fits. They differ in what they check:
+//   - FindFullBudget: the quotas and the node of one pod that is resized in place, after setting room aside for absent replicas.
+//   - FindFullQuota: only the quotas, for some replicas and a number of new pods.
+//   - FindFullNode: the nodes of all replicas.
+//   - FindFullNodeOf: only the node of one pod.
+//
+// All compare the free amount with b.extraUsage, which is how much more the replicas would take together. For example, raising three
+// replicas from 1Gi to 2Gi needs 3Gi of a quota, and 2Gi of a node that runs two of them. Raises that the agent has chosen but not made yet
+// (a replica's Wanted size) are included. b.usage is what one whole pod takes if its container has a given amount.
 type Account struct {
 	ledger *Ledger
 	next   *pods.Replica // a pod like the next one that the workload creates
@@ -155,7 +162,9 @@ func (b balance) freeAfter(absent AbsentReplicas, example *pods.Replica) int64 {
 	if perPod == 0 {
 		return b.free
 	}
-	// As many replicas can start as fit with their least size. Each of those is counted with its full size, up to all that is free.
+	// As many replicas can start as fit with their least size. Each of those is counted with its full size, up to all that is free. For
+	// example, one absent replica has a size of 2Gi and a least size of 1Gi. Of 3Gi, it leaves 1Gi. Of 1.5Gi, it leaves nothing. Of 0.5Gi,
+	// it takes nothing, because it could not start anyway.
 	least := max(1, min(perPod, b.usage(example, cmp.Or(absent.Least, absent.Size)[b.Resource])))
 	return b.free - max(0, min(b.free, perPod*min(absent.Count, b.free/least)))
 }

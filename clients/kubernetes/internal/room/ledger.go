@@ -26,11 +26,17 @@ type Inventory struct {
 	Departed []*Neighbour
 }
 
-// Ledger adds up what pods take of nodes and quotas, and says what is free. It counts a resize as made even if the kubelet has deferred it,
-// because the scheduler does.
+// Ledger adds up what pods take of nodes and quotas, and says what is free. It is usually for one service, which is one container of a
+// workload. The pods of all other workloads are its neighbours. A Budget is the CPU or the memory of one node, or one entry of a quota.
 //
-// A ledger is usually for one service, which is one container of a workload. The pods of all other workloads are its neighbours. A Budget
-// is the CPU or the memory of one node, or one entry of a quota.
+// The main method is freeNow. It starts from the budget's total (hard), and subtracts:
+//   - for a node: the requests of the neighbours (usedByNeighbours) and of the service's replicas (ownRequests), and the room for pods that
+//     the agent has evicted and whose replacements may need this node (keptOn);
+//   - for a quota: its usage (usedOfQuota), and two amounts that its status lacks. One is for deleted pods that are about to be replaced
+//     (reservedForDeparted). The other is for resizes that kubelets have refused (refusedByKubelets).
+//
+// A resize counts as made even if the kubelet has deferred it, because the scheduler counts it too. The exported methods answer single
+// questions about nodes, neighbours and quotas.
 type Ledger struct {
 	inventory Inventory // its Neighbours do not include the pods in own
 	own       *pods.Set // the pods of the service that the ledger is for; nil if it is for none
@@ -38,9 +44,11 @@ type Ledger struct {
 	onNode map[string][]*Neighbour // the neighbours by node name; those without a node are under ""
 }
 
-// NewLedger returns the ledger for one service. The service's own pods are removed from the neighbours, and count as they are in the set,
-// which is newer. The set usually hides their temporary CPU and startup boosts. That CPU then counts as free, because the agent takes it
-// back if a raise of the ordinary size needs the room.
+// NewLedger returns the ledger for one service, whose pods are in own. The inventory has those pods too, but own is newer, so they are
+// removed from the neighbours.
+//
+// The sizes in own usually leave out the CPU that a pod has only for a while, for a surge of load or for its start. That CPU then counts as
+// free, because the agent takes it back if a raise of the ordinary size needs the room.
 func NewLedger(inventory Inventory, own *pods.Set) *Ledger {
 	// If the workload is one node pool of a DaemonSet, the pods in its other pools stay neighbours.
 	isOwn := map[types.UID]bool{own.Workload.UID: own.Workload.Pool.Name == ""}

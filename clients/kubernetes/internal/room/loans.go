@@ -19,6 +19,13 @@ import (
 // not fit, a pod that a quota has refused, or a pod that finds no node.
 //
 // There is one rule: when a node or a quota has no room for a claim, lending is paused there, and all loans there are returned.
+//
+// This file only computes where lending is paused (LoanPauses.Renewed). The planner returns the loans. A pause begins in one of two ways:
+//   - The claim has a known place, because a raise does not fit on its node or a quota has refused a pod. That place is paused for
+//     pauseDuration.
+//   - A Pending pod has no node, so the place has to be guessed (makeRoomForWaitingPods). For example, the pod needs 2 cores, and a node
+//     has 1 free and 2 lent. That node is paused for trialTime, which is called a trial. If the pod is scheduled there, the pause is
+//     extended to pauseDuration. Otherwise it ends, and the next node is tried.
 
 const (
 	// pauseDuration is how long lending stays paused in a place after its last claim. Without a pause, a new loan would be in the way of

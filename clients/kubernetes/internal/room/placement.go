@@ -20,13 +20,22 @@ import (
 )
 
 // Placer predicts where the scheduler could put a new pod. The agent asks before it evicts a pod, because the successor, the pod that the
-// controller creates in its place, must find a node.
+// controller creates in its place, must find a node. The methods answer three kinds of question, and the sizes that they take are those of
+// the whole pod:
+//   - Is there room on any node? FindNode asks for one pod, and HasRoomForMore for several at once.
+//   - Could the successor return to the pod's own node? FitsOwnNode checks only CPU and memory, and WhyNotOwnNode checks everything.
+//   - Would the successor preempt other pods (WouldPreempt)?
+//
+// Most answers rest on countOn, which says how many new pods fit on one node. It subtracts the pods that run there, and then the room that
+// other pods may take first (subtractReserved). For example, a node has 8Gi, its pods request 3Gi, and a Pending pod of 2Gi could run
+// there. One new pod of 2Gi then fits, and not two.
+//
+// The methods whose names end in BesidePod are for a successor that is created while the old pod is still on its node. The others assume
+// that the old pod has left.
 //
 // A Placer is no copy of the scheduler. It evaluates requests, node affinity, taints, declared features, volumes and required
 // anti-affinities, and UnknownConstraint names anything else that the pod asks for. Its ledger, which has the nodes and the pods of other
 // workloads, must know the pods of all nodes.
-//
-// The sizes that its methods take are those of the whole pod.
 type Placer struct {
 	ledger *Ledger
 	pod    *corev1.Pod
@@ -393,6 +402,7 @@ func (p *Placer) MakesRoomFor(waiting types.UID) bool {
 	others := p.podsOn(node.Name)
 	free := freeBeside(node, others)
 	left := p.subtractReserved(node, others, free)
+	// The waiting pod is one of the competitors, so left has its size subtracted already. It fits if left is not negative.
 	return p.competitors[i].mayRunOn(node) && !free.IsBelow(p.competitors[i].size) && min(left[pods.CPU].Request, left[pods.Memory].Request) >= 0
 }
 

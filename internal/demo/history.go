@@ -79,6 +79,7 @@ func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
 			return err
 		}
 	}
+	// Simulate the nodes on which pods of those sizes would have run, and store their history too.
 	d.cluster = &cluster{fleet: d.fleet, kept: map[string]int{}}
 	if err := d.cluster.saveHistory(ctx, d.tables, p.sizes, now); err != nil {
 		return err
@@ -86,9 +87,17 @@ func (d *demo) saveReplay(ctx context.Context, now time.Time) error {
 	return p.save(ctx, d.tables)
 }
 
-// replay takes a service through the last 8 days, and returns its usage. From the second day on, the recommender evaluates the service, and
-// the service is resized to the decision's target, which is the size to apply now. The recommender's input is h, whose clock advances one
-// slot at a time. Every 40th service is never evaluated here, so that the server's first evaluation of the fleet has something to change.
+// replay takes the service with index i through the last 8 days, and returns its usage. It builds up h, the recommender's input, whose
+// clock advances one slot at a time. For each slot it does this:
+//  1. It adds the slot's usage to h, and once an hour to p.totals.
+//  2. It goes on to the next slot, unless an evaluation is due.
+//  3. It asks the recommender for a decision, and keeps that in p.recommendations if a size in it differs from the last decision.
+//  4. It resizes the simulated service if the decision asks for that, and records the new size in p.sizes.
+//
+// A decision has three sizes. Current is what the service has, Recommended is what it should have in the end, and Target is what to apply
+// now.
+//
+// Every 40th service is never evaluated here, so that the server's first evaluation of the fleet has something to change.
 func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time) []recommender.Slot {
 	service, isNeverEvaluated := &f.Services[i], i%40 == 39
 	rules := policyFor(policies, service)
@@ -137,6 +146,7 @@ func (p *past) replay(f *fleet.Fleet, i int, policies *policy.Set, now time.Time
 		decision := recommender.Decide(rules, &h)
 		if decision.Current != last.Current || decision.Recommended != last.Recommended || decision.Target != last.Target {
 			next := toAPI(service, rules, &decision, h.Now)
+			// LastChange describes the service's most recent resize for the console.
 			next.LastChange = sentence.LastChange(&h, func() *tidemarkv1.Recommendation { return published })
 			published, p.recommendations = next, append(p.recommendations, next)
 		}

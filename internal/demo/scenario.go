@@ -14,8 +14,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the part of the demo in which a service runs out of memory. The demo writes the signal (an OOM kill, or requests rejected
-// for lack of memory) into ClickHouse, and measures how long it takes until the agent posts a larger size.
+// This file has the part of the demo in which a service runs out of memory, and measures how long it takes until the service gets more:
+//  1. runOutOfMemory stores an incident in d.incident, which says what failure of which service it is waiting on.
+//  2. It writes a signal into ClickHouse: a sample that reports an OOM kill, or requests rejected for lack of memory.
+//  3. The Tidemark server reads the signal and recommends more memory. The agent posts that to the demo's HTTP handler.
+//  4. The handler resizes the simulated service and calls incident.notify, which puts the recommendation into incident.scaleUps.
+//  5. runOutOfMemory finds the recommendation there, and prints how long each stage took.
 //
 // A service is one container of a workload, and is named here by its index in d.fleet, the list of all simulated services. The agent is the
 // Tidemark component that posts each new recommendation to the demo's HTTP handler, which then resizes the simulated service.
@@ -80,15 +84,16 @@ func (in *incident) notify(service int, up scaleUp) {
 	}
 }
 
-// candidates returns the services that the demo may run out of memory. Those are the ones that are sure to get more memory, except for the
-// service that demonstrates thrashing, which is the one with HotBytes. Sidecars are left out, and so are services whose memory limit
-// differs from their request.
+// candidates returns the services that the demo may run out of memory, because they are sure to get more. It leaves out:
+//   - sidecars;
+//   - services that are never resized, because the simulated platform refuses that (pinned) or their policy only observes;
+//   - services that have no memory usage, that already reject requests, or that demonstrate thrashing (HotBytes);
+//   - services whose memory limit differs from their request, or is near the maximum.
 func (d *demo) candidates(now time.Time) []int {
 	return slices.DeleteFunc(d.fleet.All(), func(i int) bool {
 		service, limit := &d.fleet.Services[i], d.fleet.MemoryLimit(i)
 		p, used := policyFor(d.policies, service), d.fleet.Use(i, 0, now)
 		_, isSidecar := model.MainService(service.Name, service.Workload)
-		// The simulated platform refuses to resize a pinned service.
 		isNeverResized := isPinned(service) || p.Modes.Memory == recommender.ModeObserveOnly
 		hasUnsuitableUsage := used.MemoryBytes == 0 || used.Refuses || used.HotBytes > 0
 		isNearMaximum := limit > 200<<30 // Scale-ups stop at 256Gi.
@@ -134,6 +139,7 @@ func (d *demo) runOutOfMemory(ctx context.Context, i int, how failure) (Result, 
 
 	var failedLimit int64 // the memory limit for which the signal was last sent, or 0
 	var sent, inserted time.Time
+	// d.wait calls the function again and again, until it returns nil or the time is up.
 	err := d.wait(ctx, "the service is scaled up", func() error {
 		// The HTTP handler holds this lock while it raises the limit and calls notify, so both are seen together.
 		d.resizing.Lock()

@@ -19,8 +19,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file reads HorizontalPodAutoscalers, and describes them in the labels of a service, which is one container of a workload. The
-// recommender needs to know of them: if an autoscaler aims at 70 % of the CPU request, a lower request makes it add replicas.
+// The recommender has to know of a workload's HorizontalPodAutoscaler. If that aims at 70 % of the CPU request, a lower request makes it
+// add replicas. This file passes that knowledge on in two steps:
+//  1. ReadAutoscaler reduces a HorizontalPodAutoscaler to an Autoscaler. Its metrics for CPU and memory become Targets.
+//  2. AutoscalerLabels describes the Autoscaler in the labels of a service, which is Tidemark's record of one container of a workload. The
+//     recommender reads those labels.
+//
+// KEDA is a tool that makes a HorizontalPodAutoscaler from a ScaledObject, with one metric for each of that object's triggers. One such
+// trigger can ask Tidemark for the number of replicas.
 
 const (
 	// Recommender is the name in spec.recommenders of a VerticalPodAutoscaler that takes its sizes from Tidemark.
@@ -145,8 +151,8 @@ func (a Autoscaler) targetsFor(container string) *recommender.Autoscaler {
 			seen.HasOtherMetrics = true
 			continue
 		}
-		// Choose one of four fields: a percentage or an absolute value, for the whole pod or for this container alone (Own). A field that
-		// is still 0 takes the amount, and otherwise keeps the lower of the two.
+		// Point value at the field for this kind of target. Percent and Value are for the whole pod, and OwnPercent and OwnValue are for
+		// this container alone. The field keeps the lowest amount, and 0 means that it has none yet.
 		percent, value := &targets.Percent, &targets.Value
 		if t.Container != "" {
 			percent, value = &targets.OwnPercent, &targets.OwnValue
@@ -169,8 +175,9 @@ func (a Autoscaler) cpuIndex(container string) int {
 	if a.ScaledObject == "" {
 		return a.Targets[nth].Index
 	}
-	// KEDA sorts the metrics by type, so their order is not that of the triggers. But the name of each other metric begins with the index
-	// of its trigger, as in "s2-". The targets for CPU and memory have the remaining indexes, in their order.
+	// KEDA sorts the metrics by type, so their order is not that of the triggers. But the name of each metric in OtherMetrics begins with
+	// the index of its trigger. The targets for CPU and memory have the remaining indexes, in their order. For example, if OtherMetrics has
+	// "s0-queue" and "s2-cron", the first target is trigger 1, and the second is trigger 3.
 	for index := 0; ; index++ {
 		prefix := "s" + strconv.Itoa(index) + "-"
 		if slices.ContainsFunc(a.OtherMetrics, func(name string) bool { return strings.HasPrefix(name, prefix) }) {

@@ -12,9 +12,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// Many programs need more CPU to start than to run. So the admission webhook of Tidemark's agent, the component that resizes pods, can give
-// a new pod extra CPU, which is called a boost, and the agent takes it back in place once the pod is ready. This file reads the annotations
-// of a pod that record a boost.
+// Many programs need more CPU to start than to run. So Tidemark's agent, the component that resizes pods, can give a new pod extra CPU,
+// which is called a boost. This file reads the annotations of a pod that record a boost. For a container that requests 500m:
+//  1. The agent's admission webhook raises the request, say to 2000m. It writes both amounts into an annotation, as a Boost.
+//  2. While the boost lasts (ActiveBoost), Tidemark reports 500m as the container's size.
+//  3. Once the pod is ready, the agent resizes it in place to 500m. It removes the annotation when the kubelet has granted that.
+//  4. If the kubelet refuses, the pod keeps its boost. The agent adds BoostKeptAnnotation, and leaves it alone for a while (IsBoostKept).
 
 // BoostPrefix and the name of a container form the annotation of a pod that holds the container's Boost.
 const BoostPrefix = "boost.tidemark.dev/"
@@ -39,11 +42,7 @@ func IsBoostKept(pod *corev1.Pod, now time.Time) bool {
 	return until.After(now) && slices.ContainsFunc(pod.ManagedFields, func(entry metav1.ManagedFieldsEntry) bool { return entry.Subresource == "resize" })
 }
 
-// Boost records the CPU that the webhook has given a container for its start, in millicores. Tidemark leaves it out when it reports the
-// container's size.
-//
-// The webhook writes the annotation. The agent removes it once the kubelet has granted other CPU, or adds BoostKeptAnnotation if
-// the kubelet refuses that.
+// Boost records the CPU that the webhook has given a container for its start, in millicores.
 type Boost struct {
 	// Request and Limit are what the container would have had without the boost. A limit of 0 is none.
 	Request int64 `json:"request"`
@@ -54,8 +53,8 @@ type Boost struct {
 
 	// Seconds is how long the boost stays after the pod has become ready.
 	Seconds int64 `json:"seconds,omitempty"`
-	// IsForMove says that the extra CPU is for a surge of load. The agent has evicted an earlier pod to get this CPU, and this pod replaces
-	// it. This pod may wait for a node with that much CPU, and keeps the CPU after its start, as CPU that was added for the surge.
+	// IsForMove says that the extra CPU is for a surge of load, and not for the start. The agent has evicted a pod so that its replacement,
+	// this pod, gets more CPU. So this pod may wait for a node with that much CPU, and keeps the CPU after its start.
 	IsForMove bool `json:"forMove,omitempty"`
 }
 
@@ -64,8 +63,8 @@ const maxBoostSeconds = int64(recommender.StartTime / time.Second)
 
 // ReadBoost returns the boost of a container from its pod's annotations, or nil if there is none that the webhook could have written.
 //
-// Whoever owns the pod can write the annotation too. Tidemark takes Request and Limit for the container's real size, and the agent resizes
-// the pod to them. A forged annotation could thus gain CPU, so they must not be more than the pod was admitted with.
+// Whoever owns the pod can write the annotation too. The agent ends a boost by resizing the pod to Request and Limit, so a forged
+// annotation with high amounts could gain CPU. That is why a boost counts only if its end raises nothing.
 func ReadBoost(annotations map[string]string, container string) *Boost {
 	text, ok := annotations[BoostPrefix+container]
 	if !ok {

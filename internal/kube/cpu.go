@@ -7,9 +7,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// This file turns the CPU measurements of a container into signals, which tell the server that the container is short of CPU: it is near
-// its limit, is throttled, or waits for CPU on a busy node. recommender.CPUDetector makes that decision. The code here prepares its input,
-// above all for a measurement during which the container was resized.
+// This file turns the CPU measurements of a container into signals. A signal tells the server that the container is short of CPU: it is
+// near its limit, is throttled, or waits for CPU on a busy node. recommender.CPUDetector makes that decision, and CPUWatch prepares its
+// input.
+//
+// The input is a load (CPULoad): the averages over the time between two measurements. The detector compares it with the container's present
+// CPU, which is wrong if the container was resized during that time. So CPUWatch.Add tells three cases apart:
+//   - The load is ignored if it began before validFrom, or if its usage is far above the limit.
+//   - A load that may have begun before the last resize is reduced to what is certainly true of the new size (sinceResize).
+//   - Any other load is passed on unchanged.
 
 const (
 	// DefaultCPUPeriod is the period in which the kernel enforces a CPU limit, unless the kubelet sets another.
@@ -47,8 +53,9 @@ func IsSizedByVPA(annotations map[string]string) bool {
 			return false
 		}
 	}
-	// VPA ends a startup boost with a resize in place, and removes the boost's annotation. A pod that was both admitted with other CPU and
-	// resized may therefore only have had a boost, which says nothing about the mode. So exactly one of the two must have happened.
+	// Only changes of CPU are left as evidence, and a startup boost that has ended leaves such evidence too. VPA admits a boosted pod with
+	// other CPU, later resizes it in place, and removes the boost's annotation. So both changes together prove nothing. Either one alone
+	// cannot come from a boost.
 	wasAdmitted, wasResized := strings.Contains(updates, "cpu request"), annotations["vpaInPlaceUpdated"] == "true"
 	return wasAdmitted != wasResized
 }
@@ -76,9 +83,10 @@ func (w *CPUWatch) SetSize(size recommender.CPU, earliest, latest time.Time) {
 	case recommender.CPU{}:
 		w.size = size
 	default:
-		// Only one previous size is remembered, and sinceResize assumes that no higher limit was in force during a load. If the size that
-		// is forgotten now had a higher limit, ignore the loads that may have run under it.
-		if w.previous.LimitMillis > w.size.LimitMillis { // Add relies on the previous limit being the highest before this one.
+		// There are three sizes now: w.previous, w.size and the new one. w.previous is about to be forgotten, but a long load may span all
+		// three. sinceResize would take usage under a higher, forgotten limit for usage under the new one. So if the last resize lowered
+		// the limit, ignore the loads that began before it.
+		if w.previous.LimitMillis > w.size.LimitMillis {
 			w.IgnoreBefore(w.latest)
 		}
 		w.previous, w.size, w.earliest, w.latest = w.size, size, earliest, latest
@@ -123,17 +131,20 @@ func (w *CPUWatch) sinceResize(load CPULoad) CPULoad {
 		load.Cores = min(load.Cores, load.Throttled*limit)
 		return load
 	}
-	// The limit was raised. longest is the largest share of the time for which the old limit can have been in force. For example, with
-	// limits of 1 and then 2 cores and an average usage of 1.75, that is a quarter. With a larger share, the container could not have used
-	// as much CPU. Any throttling beyond that share was at the new limit. This needs no clock, so it also holds if the resize has not
-	// reached the cgroup.
+	// The limit was raised. The usage shows for how long the old limit can have been in force, and longest is that share of the time. This
+	// needs no clock, so it also holds if the resize has not reached the cgroup.
+	//
+	// For example, the limit went from 1 to 2 cores, and the average usage was 1.75. The old limit then lasted for at most 25 % of the
+	// time, or the container could not have used that much. If it was throttled for 90 % of the time, at least 65 % was at the new limit.
 	longest := max(0, (limit-load.Cores)/(limit-old))
 	load.Throttled -= longest
 	if load.Throttled < minProvenThrottling {
 		return CPULoad{}
 	}
-	// shortest is the share of the time that certainly passed before the resize. The usage after the resize is at least what remains if the
-	// container used all of the old limit for that share. It is also at least what the throttling at the new limit proves.
+	// The average understates the usage after the resize, so take the higher of two lower bounds:
+	//   - By the clock, the share shortest of the time passed before the resize. The container used at most the old limit in it. The rest
+	//     of the usage falls into the rest of the time.
+	//   - While the container was throttled at the new limit, it used all of that limit.
 	shortest := min(max(0, w.earliest.Sub(load.From).Seconds()/load.To.Sub(load.From).Seconds()), longest)
 	load.Cores = max((load.Cores-shortest*old)/(1-shortest), limit*load.Throttled/(1-longest))
 	return load

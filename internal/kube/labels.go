@@ -21,8 +21,16 @@ import (
 // Many functions take the labels that the service has had so far, as previous. A fact keeps its previous value while there is no pod to
 // read it from, because each change of a label makes a new revision of the recommendation.
 //
-// An init container "follows" the main container if it was declared with the same size, and so is resized with it. Arrays of two are
-// indexed by size.CPU and size.Memory.
+// The second half of the file is about init containers. A pod reserves the larger of an init container's request and the sum of its
+// long-running containers. So an init container can keep a scale-down from freeing anything. Take one that requests 4 GiB, in a pod with
+// one long-running container, the main container:
+//   - If both were declared with the same size, the init container "follows": new pods get the main container's new size in both.
+//     followingInits finds such init containers, and initLabels lists them in the label InitFollows.
+//   - If it does not follow, the pod reserves 4 GiB however small the main container is. initLabels says so in InitReservesMemory.
+//   - If it follows, but the main container was lowered in place, the running pod still reserves 4 GiB until it is replaced.
+//     stillReservedLabels says so in StillReservedMemory.
+//
+// CPU has labels of the same kinds. Arrays of two are indexed by size.CPU and size.Memory.
 
 // podLabels returns the labels for the services of all containers, and the labels that only the main container's service gets. A workload
 // without pods keeps its previous labels for being stateful and for its priority.
@@ -34,6 +42,7 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 	}
 	for _, p := range w.Pods {
 		facts.Stateful, facts.PodLevelResources = facts.Stateful || p.Stateful, facts.PodLevelResources || p.PodLevelResources
+		// These are names of init containers. max picks the same name whatever the order of the pods, and prefers any name to "".
 		facts.KilledInit, facts.CrashingInit = max(facts.KilledInit, p.KilledInit), max(facts.CrashingInit, p.CrashingInit)
 		facts.MemorySetting = cmp.Or(p.MemorySetting, facts.MemorySetting)
 		facts.Priority = cmp.Or(p.Priority, facts.Priority)
@@ -41,8 +50,9 @@ func (w *Workload) podLabels(previous map[string]string) (all, main map[string]s
 	// People can state in an annotation or a label how much memory their database or runtime is configured to use. A statement on the
 	// workload wins over one on its pods.
 	stated := cmp.Or(w.MemorySetting, w.Team.Values[memorySetting], facts.MemorySetting, w.PodsTeam().Values[memorySetting])
-	// CopiedTo names the workload that gets this one's template after a canary release. The other two are dates until which it counts that
-	// a pod was large for its node, or was stateless on a node with a stateful pod.
+	// CopiedTo names the workload that gets this one's template after a canary release. LargeOnNodeUntil records that a pod was large for
+	// its node. BesideDataUntil records that a stateless pod shared its node with a stateful one. The value of those two is the date on
+	// which the fact expires.
 	all = map[string]string{
 		labelname.CopiedTo:         w.CopiedTo,
 		labelname.LargeOnNodeUntil: w.untilLabel(previous[labelname.LargeOnNodeUntil], isLargeOnNode),
@@ -112,7 +122,7 @@ func (w *Workload) containerLabels(containers []Container, name string, previous
 	if isDefault {
 		labels[labelname.SettingIsDefault] = "true"
 	}
-	// A change to a Deployment that has an owner may have to go through that operator, so its memory request must not change often.
+	// If an operator owns a Deployment, a resize may have to go through that operator, so the memory request must not change often.
 	// Stateful workloads need no such label, because they keep their request anyway.
 	if w.IsOwned && w.Kind == "Deployment" {
 		labels[labelname.SlowMemoryResize] = labelname.ResizeByOperator
@@ -156,9 +166,8 @@ func initLabels(pod *Pod, name, main string, followsMain [][2]bool) map[string]s
 	)
 	for i, init := range pod.Inits {
 		follows := followsMain[i]
-		// A pod reserves the larger of an init container's request and the sum of its other containers. If the init container requests 4
-		// GiB and the others 1 GiB, lowering this container below 3 GiB frees nothing. The label has the highest such amount, as
-		// "NAME=AMOUNT".
+		// beyond is the request below which lowering this container frees nothing. It is 3 GiB if the init container requests 4 GiB and the
+		// other long-running containers 1 GiB. The label has the highest such amount, as "NAME=AMOUNT".
 		beyond := [2]int64{init.CPURequest - others[size.CPU], init.MemoryRequest - others[size.Memory]}
 		if name == main && follows != [2]bool{} {
 			following = append(following, init.Name)

@@ -12,14 +12,25 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The agent is the Tidemark component that resizes pods, mostly in place. The note is an annotation of a workload in which the agent
-// records, as JSON, the size that it has given to a container, and what went wrong on the way. The pod template usually stays as its owner
-// wrote it, so the agent's webhook gives new pods the size in the note.
+// The agent is the Tidemark component that resizes pods, mostly in place. The pod template usually stays as its owner wrote it, so new pods
+// would start with the old size. The agent therefore records its size in an annotation of the workload, as JSON, and its webhook gives that
+// size to new pods. That annotation is called the note. This file has its format.
 //
-// Temporary CPU, also called lent CPU, is CPU that running pods get during a surge of load and give back afterwards. A Boost is extra CPU
-// that a pod gets for its start.
+// For example, the template requests 1 GiB, and the agent raises the pods to 2 GiB. The note then has 1 GiB in Template, and 2 GiB in Goal
+// and in Size. If a person later writes 3 GiB into the template, it no longer matches Template, and the note stops applying to memory
+// (HoldsFor).
 //
-// A "format" in the comments below is the version of Tidemark's stored data. Workloads may still have notes of an earlier format.
+// The other fields remember earlier sizes, work that is under way, and what went wrong. Five of them hold a Failure:
+//   - Failure: a new pod could not start with the size.
+//   - Refusal: a node had no room for a raise in place.
+//   - ResizeFailure: a kubelet refused a resize in place for another reason.
+//   - TemporaryFailure and FixedCPU: a kubelet refused a change of extra CPU.
+//
+// There are two kinds of extra CPU. Running pods get temporary CPU, also called lent CPU, during a surge of load. A new pod gets a Boost
+// for its start.
+//
+// A "format" in the comments below is the version of Tidemark's stored data. Workloads may still have notes of an earlier format, so some
+// fields exist only for those.
 
 // NotePrefix and the name of a container form the annotation of a workload that holds the container's Note.
 const NotePrefix = "size.tidemark.dev/"
@@ -38,8 +49,8 @@ type Note struct {
 	// Template is what the pod template had when the note was written. If the template differs later, a person has changed it, and the note
 	// no longer applies to that resource.
 	Template corev1.ResourceRequirements `json:"template"`
-	// Origin is set if the agent has raised the size in an operator's custom resource to Template. It is the size that was there before. A
-	// sync from Git may restore that size, and the note then stays valid.
+	// Origin is set if the agent has raised the size in an operator's custom resource. Template is then the raised size, and Origin is the
+	// size from before. A sync from Git may restore Origin, and the note then stays valid.
 	Origin *corev1.ResourceRequirements `json:"origin,omitempty"`
 	Time   metav1.Time                  `json:"time"`
 	// Previous is the last size that ran before Size.
@@ -51,8 +62,9 @@ type Note struct {
 	ResizeFailure *Failure `json:"resizeFailure,omitempty"`
 	// Main says that this is the workload's main container, so the init containers that were declared with its size get Size too.
 	Main bool `json:"main,omitempty"`
-	// OwnInit lists the exceptions to Main, by name and by resource. These init containers have a size of their own, which equals Template
-	// only because the agent has written that size into the template.
+	// OwnInit lists the exceptions to Main, by the name of the init container and by resource. These init containers were declared with a
+	// size of their own. They only look like the main container because the agent has since written that same size into the template for
+	// the main container.
 	OwnInit map[string][2]bool `json:"ownInit,omitempty"`
 	// Temporary says that running pods may have temporary CPU beyond Size, which new pods do not start with.
 	Temporary bool `json:"temporary,omitempty"`

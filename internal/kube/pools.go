@@ -16,12 +16,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// The pods of a DaemonSet may need much more on some nodes than on others. So a DaemonSet that runs in several node pools is split: it gets
-// a service, and so a size, for each pool, beside the service for all its pods, which is called the whole. This file decides how a
-// DaemonSet is split, and builds the services of its pools.
+// The pods of a DaemonSet may need much more on some nodes than on others. So a DaemonSet that runs in several node pools is split, and
+// gets a size for each pool.
 //
-// A service is the unit that Tidemark sizes: one container, in a set of pods that all get the same size. An Allocation is the report of a
-// service's current size and labels. The parameter previous returns the last such report for a service, or nil.
+// Tidemark sizes services. A service is one container, in a set of pods that all get the same size. If the DaemonSet "shop/logs" runs in
+// the pools batch and web, it has three services: "shop/logs@batch", "shop/logs@web", and "shop/logs" for all its pods. The last is called
+// the whole. They come about in three steps:
+//  1. Placement.Split finds the pools from the labels of the nodes.
+//  2. Placement.Replicas counts the pods of each pool.
+//  3. AllocationsByPool builds an Allocation for each service, which is the report of its current size and labels. The labels of the whole
+//     record the split, and SplitOf reads it from them the next time.
+//
+// The function parameter previous returns the last Allocation of a service, or nil.
 
 const (
 	// MaxPools is the most pools into which a DaemonSet is split. Each costs a service and an annotation for each container.
@@ -65,8 +71,9 @@ func (p Placement) isComplete() bool { return len(p.Nodes) >= int(p.Desired) }
 // Split returns how the DaemonSet is split now, given its previous split. The pool of a node is the value of a node label. Split uses the
 // first of the given labels that makes no more than MaxPools pools, and else the labels of Karpenter and the cloud providers.
 //
-// A DaemonSet is split once it runs in two pools. If only one is left, it stays split for as long as the usage of the second still counts,
-// which is recommender.Window. Otherwise the usage of a pool that exists only at night would set the size of the other pool by day.
+// A DaemonSet is split once it runs in two pools. If only one is left, it stays split for recommender.Window (8 days), which is how long
+// past usage counts. Otherwise a pool that exists only at night would end the split each morning, and its usage would set the size of the
+// other pool.
 func (p Placement) Split(previous Split, now time.Time, labels ...string) Split {
 	labels = slices.DeleteFunc(slices.Clone(labels), func(label string) bool { return label == "" })
 	for _, label := range append(labels, "") { // "" stands for the labels of Karpenter and the cloud providers.
@@ -74,6 +81,7 @@ func (p Placement) Split(previous Split, now time.Time, labels ...string) Split 
 		for _, node := range p.Nodes {
 			s.Pools = append(s.Pools, s.PoolOf(node))
 		}
+		// continues says that the DaemonSet is already split by this label.
 		continues := len(previous.Pools) > 0 && previous.Label == label
 		if continues && !p.isComplete() { // A pool must not vanish while its only pod is being replaced.
 			s.Pools = append(s.Pools, previous.Pools...)
@@ -98,9 +106,10 @@ func (p Placement) Split(previous Split, now time.Time, labels ...string) Split 
 	return Split{}
 }
 
-// Replicas returns how many pods a DaemonSet should have in each pool. name is the service of the whole. While a pod is being replaced, it
-// is unknown in which pool it is missing. So each pool that has fewer pods than last reported keeps its number, as far as missing pods can
-// explain the difference.
+// Replicas returns how many pods a DaemonSet should have in each pool. name is the service of the whole.
+//
+// While a pod is being replaced, it is unknown in which pool it is missing. So any pool that has shrunk is given the missing pods, up to
+// its last reported number. For example, a pool had 5 pods and now has 3. If the DaemonSet lacks one pod, the pool counts 4.
 func (p Placement) Replicas(s Split, name string, previous func(service string) *tidemarkv1.Allocation) map[string]int32 {
 	replicas, missing := map[string]int32{}, max(0, p.Desired-int32(len(p.Nodes)))
 	for _, node := range p.Nodes {

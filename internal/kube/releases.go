@@ -15,10 +15,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// A release is one revision of a workload's pod template, such as a ReplicaSet. If a new release is OOM-killed and then rolled back, the
-// memory that it needed should not stay with the service, which is Tidemark's record of one container of the workload. So the service has
-// the label labelname.Releases. It lists the running releases, each with the limit at which it was short of memory (ShortBytes). This file
-// names releases, and keeps that label up to date.
+// A release is one revision of a workload's pod template, such as a ReplicaSet. If a new release is OOM-killed, Tidemark raises its memory.
+// If the release is then rolled back, that memory should be taken back. The recommender learns of this from the label labelname.Releases on
+// the service, which is Tidemark's record of one container of the workload. This file names releases, and keeps that label up to date.
+//
+// For example, ReleasesLabel changes the label as follows:
+//  1. Release b is rolled out beside release a. The label lists both.
+//  2. A pod of b is killed at a limit of 1 GiB. The entry of b gets that limit as ShortBytes, and b counts as short of memory.
+//  3. The pods of a use 512 MiB meanwhile. The entry of a gets that as UsedBytes, which shows that only b needs more.
+//  4. b is rolled back, and its entry is removed. If all pods of a are new, the removal waits until they show their usage.
 
 // Shortage says that a container of a release has run out of memory, or was about to.
 type Shortage struct {
@@ -106,6 +111,7 @@ func (w *Workload) awaitsFirstUsage(releases []recommender.Release) bool {
 	if w.RunsJobs() || len(releases) < 2 || !slices.ContainsFunc(releases, wasShort) {
 		return false
 	}
+	// The wait is over once any pod has shown its usage, or has had long enough. A pod without Created is only a placeholder.
 	return w.Replicas > 0 && !slices.ContainsFunc(w.Pods, func(pod Pod) bool {
 		age, hasUsage := time.Since(pod.Created), slices.ContainsFunc(pod.Containers, func(c Container) bool { return c.MemoryUsage > 0 })
 		return !pod.Created.IsZero() && (age >= maxUsageWait || (hasUsage && age >= firstUsageTime))
@@ -141,9 +147,11 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 		}
 	}
 
-	// A release without pods is removed from the label, which the recommender may take for a rollback. But while a replica is missing, the
-	// only pod of a release may just be moving to another node. That doubt does not arise if w.WantedReleases is known, which lists the
-	// releases that should have pods according to their ReplicaSets.
+	// Remove the releases that no longer run. The recommender may take a removal for a rollback, so it waits in three cases:
+	//   - No release is known to run.
+	//   - A replica is missing (mayLackOne), so the only pod of a release may just be moving to another node. That doubt does not arise
+	//     with w.WantedReleases, which lists the releases that should have pods according to their ReplicaSets.
+	//   - The pods are too new to show how much memory they need.
 	mayLackOne := len(w.WantedReleases) == 0 && len(w.Pods) < int(w.Replicas) && !w.RunsJobs()
 	if len(running) > 0 && !mayLackOne && !w.awaitsFirstUsage(releases) {
 		releases = slices.DeleteFunc(releases, func(r recommender.Release) bool { return !slices.Contains(running, r.Name) })

@@ -41,9 +41,10 @@ const rolloutTime = time.Hour
 // It compares the pods with the least and the most memory. They have different roles if their names differ before the last dash, as
 // "db-arbiter-0" and "db-data-1" do. previous is what was last reported for the container, or nil.
 //
-// At the first report, the difference counts if the roles differ, or if no pod is new enough for a rollout to explain it. After that, pods
-// also differ while Tidemark's agent resizes them one by one. So the difference then counts only if it was reported before, or if the roles
-// differ and the agent has resized neither pod.
+// Pods also differ for a while during a rollout, or while Tidemark's agent resizes them one by one. So a difference counts only in these
+// cases:
+//   - At the first report: the roles differ, or no pod is new enough for a rollout to explain the difference.
+//   - At later reports: the difference was reported before, or the roles differ and the agent has resized neither pod.
 func (w *Workload) differingPods(container string, previous *tidemarkv1.Allocation) string {
 	memory := func(p Pod) int64 {
 		if i := slices.IndexFunc(p.Containers, func(c Container) bool { return c.Name == container }); i >= 0 {

@@ -14,8 +14,13 @@ import (
 )
 
 // This file turns a workload into services. A service is one container of a workload with all its replicas, such as "shop/web" for the main
-// container and "shop/web:proxy" for a sidecar. An Allocation is the message in which a source, the component that watches workloads,
-// reports the size and the labels of a service to the server. An agent is the component that resizes pods. A workload that is scaled to
+// container and "shop/web:proxy" for a sidecar. An Allocation is the message that reports the size and the labels of a service to the
+// server. The file answers three questions:
+//   - Which workload gets a name that several of them map to? Resolve decides that.
+//   - Which container is the main one? mainContainer decides that.
+//   - Which size is reported while the pods differ? currentResources decides that.
+//
+// Allocations puts the last two answers together with the labels. An agent is the component that resizes pods. A workload that is scaled to
 // zero is called asleep.
 //
 // Memory is compared without nudges, which are the few pages that the agent adds to make the kubelet repeat a resize.
@@ -29,10 +34,13 @@ func IsInjected(container string) bool { return slices.Contains(injected, contai
 
 // Resolve chooses among workloads that map to the same service name, and returns the one that is the service, or nil if there are none.
 //
-// For example, a Deployment and a CronJob may both be named "web". Resolve drops those that run Jobs, then those that are asleep, and then
-// those that have opted out, each time unless none would be left. If several remain, conflict names them, and the one in the service's
-// previous allocation, which may be nil, keeps the name. Two workloads that run Jobs are in conflict even while one is asleep. Otherwise
-// they would take turns, and their usage would be mixed.
+// For example, a Deployment and a CronJob may both be named "web". Resolve drops workloads in three rounds, and skips a round that would
+// leave none:
+//  1. Those that run Jobs.
+//  2. Those that are asleep. This spares workloads that run Jobs. Two of those would otherwise take turns, and mix their usage.
+//  3. Those that have opted out of changes by Tidemark.
+//
+// If several remain, conflict names them, and the one in the service's previous allocation keeps the name. previous may be nil.
 func Resolve(workloads []*Workload, previous *tidemarkv1.Allocation) (chosen *Workload, conflict string) {
 	const maxNamed = 4
 	workloads = preferOthers(workloads, (*Workload).RunsJobs)
@@ -78,11 +86,7 @@ func (w *Workload) ToAPI(container string) *tidemarkv1.Workload {
 // returns what was last reported or stored for a service, or nil. For a workload that is asleep, Pods must have the pod that it would
 // start.
 //
-// The pods may differ in size, as during a resize. A service then keeps its previous size as long as any pod has it, or else an agent would
-// take its change for complete after the first pod. If no pod has that size, the newest pod counts.
-//
-// The exception is a larger pod that is OOM-killed, whose size counts at once. Its rollout is stuck, so the service would never get that
-// size otherwise, and the server does not trust a kill at a limit that the service has never had.
+// Each service gets its size from currentResources. Its labels carry facts that the recommender cannot see in the usage.
 func (w *Workload) Allocations(name string, previous func(service string) *tidemarkv1.Allocation) []*tidemarkv1.Allocation {
 	var containers []Container // of all pods; newer pods first, but those of a revision that was short of memory last
 	for _, pod := range w.typicalPodsFirst(previous(name).GetLabels()) {
@@ -121,6 +125,8 @@ func (w *Workload) Allocations(name string, previous func(service string) *tidem
 		before := previous(service)
 		r := w.currentResources(containers, container, before)
 		ofInits := initLabels(&newest, container, names[0], followsMain)
+		// withFacts merges all these maps. Each of the functions gives the labels for one kind of fact, such as a pod that was killed and
+		// is still too small, or the room that init containers reserve.
 		labels := w.withFacts(common, own, w.undersizedLabels(container, r, before.GetLabels()), w.confirmedKillLabels(container),
 			w.containerLabels(containers, container, before.GetLabels()), ofInits, w.stillReservedLabels(container, r, ofInits),
 			map[string]string{labelname.Releases: w.ReleasesLabel(container, before.GetLabels()), labelname.Burstable: w.burstableLabel(r, before.GetLabels())})
@@ -174,7 +180,12 @@ func (c Container) weight() int64 {
 	}
 }
 
-// currentResources returns the size to report for the container of a name. Allocations describes the rules.
+// currentResources returns the size to report for the container of a name. The pods may differ in size, as during a resize. The first of
+// these rules that applies decides:
+//  1. If a pod was OOM-killed with more memory than the service has, its size counts. Its rollout is stuck, so the service would never get
+//     that size otherwise. And the server does not trust a kill at a limit that the service has never had.
+//  2. If any pod still has the previous size, that size stays. Otherwise an agent would take its change for complete after one pod.
+//  3. The first of containers counts, which is usually that of the newest pod.
 func (w *Workload) currentResources(containers []Container, name string, previous *tidemarkv1.Allocation) Resources {
 	had := recommender.CPU{RequestMillis: int64(previous.GetSize().GetCpuMillis()), LimitMillis: int64(previous.GetLimits().GetCpuMillis())}
 	var sizes []Resources

@@ -11,13 +11,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// A team can change the policy of its services with annotations such as tidemark.dev/mode, on a workload, on its pods or on its namespace.
-// This file collects those settings, and passes them to the server as labels of the service. One setting is a hold, which stops all changes
-// until a date. Another is the opt-out, which forbids changes altogether.
+// Tidemark sizes each service, which is one container of a workload, by a set of rules called its policy. A team can change that policy
+// with settings, which are annotations such as tidemark.dev/mode. This file passes them to the server in three steps:
+//  1. TeamSettingsIn and TeamSettingsOf read the settings of one object: a workload, a pod or a namespace.
+//  2. Or merges those of two objects that belong together, such as a workload and the custom resource that owns it.
+//  3. teamLabels turns them into labels of the service. The name of a label says on which object the setting was found, its origin. The
+//     annotation tidemark.dev/mode of a workload becomes the label tidemark.dev/workload.mode.
 //
-// A service is one container of a workload, and its policy is the rules by which it is sized. A source is the component that reads the
-// objects, from the API server or from Prometheus. The name of each label says where the setting was found, which is called its origin: the
-// annotation tidemark.dev/mode of a workload becomes the label tidemark.dev/workload.mode.
+// Teams may also write a setting as a Kubernetes label. The Kubernetes labels of a workload are copied to its services anyway, under their
+// own names. Those of other objects are not, so they are read like annotations.
+//
+// Two settings get special care. A hold stops all changes until a date, and the opt-out forbids changes altogether. A source is the
+// component that reads the objects, from the API server or from Prometheus.
 
 // TeamSettings are what a team has written into the annotations of one object. If IsKnown is false, the source cannot see all annotations
 // of the object, and Values may be incomplete.
@@ -44,6 +49,7 @@ const maxUnknownSettings = 4
 // TeamSettingsIn returns the settings among the annotations of an object. It does not check their values, as only the server knows
 // what the policy allows. An empty annotation counts as absent, which is also how Prometheus shows it.
 func TeamSettingsIn(annotations map[string]string) TeamSettings {
+	// known has the keys of valid settings, and unknown has those that look like misspelled ones.
 	var known, unknown []string
 	for key, value := range annotations {
 		name, isOwn := strings.CutPrefix(key, labelname.OwnPrefix)
@@ -115,8 +121,9 @@ func (s TeamSettings) Or(other TeamSettings) TeamSettings {
 	return both
 }
 
-// Unread returns the settings that the labels of a service do not have, because its source has not seen them. It leaves out the opt-out,
-// which the agent that resizes pods reads from the objects itself.
+// Unread returns those of the settings that are missing from the labels of a service. The agent, which resizes pods, calls it with the
+// settings of a custom resource, to find those that the source has not seen and the server therefore ignores. The opt-out is never
+// returned, because the agent obeys it without the server.
 func (s TeamSettings) Unread(labels map[string]string) TeamSettings {
 	s.Values = maps.Clone(s.Values)
 	maps.DeleteFunc(s.Values, func(name, _ string) bool {

@@ -14,6 +14,18 @@ import (
 //
 // Two other kinds of reads must not be mistaken for thrashing, because more memory would not prevent them. A scan reads a lot of data once,
 // in large blocks. Direct reads bypass the page cache.
+//
+// ThrashingDetector.Add gets a load (DiskLoad) for each scrape, which is the growth of the counters since the scrape before. It decides in
+// these steps:
+//  1. It adds up the loads for thrashingTime, because pressure varies too much from one scrape to the next. The sum starts again if the
+//     container stops reading, or its situation changes (isEndedBy).
+//  2. It estimates the time that was lost to the reads (lostSeconds), without the part that belongs to scans (scanShare).
+//  3. It reports nothing if that loss is small (isCostly), or if the reads are dying down.
+//  4. If the container has waited for memory, and its memory is full, it thrashes.
+//  5. If it has not waited for memory, and the data does not stay in memory, the reads are direct.
+//
+// For example, a container with full memory reads small pages for 45 seconds. All its tasks wait for the disk for 8 seconds, and it waits
+// for memory for 1 second, which counts twice. It has lost 10 seconds, or 22 %. That is above minLostTime, so it thrashes.
 
 // PressureRemedy says what a cluster needs to have metrics of pressure. Without PSI, some kubelets export the metrics anyway, and they stay
 // at 0.
@@ -107,9 +119,10 @@ func (l *DiskLoad) runningShare() float64 {
 	return l.CPUSeconds / (l.CPUSeconds + l.CPUStallSeconds)
 }
 
-// scanShare returns the share of the reads that may belong to a scan, which no cache would save. No counter tells them apart, so it
-// follows from their mean size. But reads of any size are no scan if the container waits for pages that the kernel has evicted, or
-// if page faults cause them, as the kernel reads a mapped file ahead of a scan before it faults.
+// scanShare returns the share of the reads that may belong to a scan, which no cache would save. No counter tells such reads apart, so the
+// share is estimated from the mean size of a read. There are two exceptions, however large the reads are:
+//   - Reads that major page faults cause are no scan. In a scan of a mapped file, the kernel reads ahead before a fault happens.
+//   - No read is a scan if the container spends much of its kernel time stalled on memory. It is then waiting for evicted pages.
 func (l *DiskLoad) scanShare() float64 {
 	// The share goes from 0 at a mean read of pageBytes to 1 at scanBytes, and cannot include the reads that major page faults caused.
 	share := max(0, min(1-l.MajorFaults/l.Reads, (l.ReadBytes/l.Reads-pageBytes)/(scanBytes-pageBytes)))
@@ -182,9 +195,7 @@ func (r *reading) isEndedBy(load DiskLoad) bool {
 }
 
 // Add takes the load since the last call. It reports a shortage about once a minute while the container thrashes, and every ten minutes
-// while its direct reads are costly. Pressure varies too much from one scrape to the next, so loads are added up for thrashingTime, and
-// then judged together. If their reads were costly and are not dying down, memory pressure decides. With pressure and full memory, the
-// container thrashes. Without pressure, and if the data does not stay in memory, the reads are direct.
+// while its direct reads are costly.
 func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
 	d.directPause -= load.Seconds
 	isReading := load.Reads >= minReadRate*load.Seconds && load.Seconds > 0
@@ -198,6 +209,7 @@ func (d *ThrashingDetector) Add(load DiskLoad) (ReadShortage, bool) {
 		return ReadShortage{}, false
 	}
 	d.reading = nil
+	// The reads are dying down if the latest load has clearly fewer than the first one, or than the highest one.
 	if !sum.isCostly() || load.readsPerWork() < max(fallingReads*first.readsPerWork(), mostReads/risingReads) {
 		return ReadShortage{}, false
 	}

@@ -2,7 +2,14 @@ package kube
 
 import "time"
 
-// This file predicts an OOM kill from the growth of a container's memory, so that the limit can be raised before the kill happens.
+// This file predicts an OOM kill from the growth of a container's memory, so that the limit can be raised before the kill happens. With a
+// limit of 1000 MiB, these are the typical cases:
+//   - Fast growth: the memory is at 600, 700 and 800 MiB, 20 seconds apart. At that rate it passes the limit within RaiseHorizon, so the
+//     risk is imminent.
+//   - A slow leak: the memory creeps up from 900 MiB. The risk is imminent at 910 MiB, and again after each further 10 MiB (minRise). The
+//     field base has the level from which that rise is counted.
+//   - Garbage collection: the memory falls from 920 to 500 MiB, and rises again. That is no risk until it passes 970 MiB, which is the
+//     earlier peak plus peakMargin. The field recentPeaks has that level.
 
 const (
 	// RaiseHorizon is how far ahead the growth is extrapolated. If the limit is not raised after this measurement, that long may pass until
@@ -68,9 +75,11 @@ func (t *MemoryTrend) Add(at time.Time, memoryBytes, limitBytes int64) OOMRisk {
 	if memory <= nearLimit*limit || memory < t.base {
 		t.base = memory
 	}
+	// Start a new period, which forgets the peak of the period before the last.
 	if at.Sub(t.periodStart) > peakPeriod {
 		t.recentPeaks, t.periodStart = [2]float64{0, t.recentPeaks[0]}, at
 	}
+	// The memory has fallen, so the previous measurement was a peak. Its margin is at most as large as the fall.
 	if fall := before.memory - memory; fall > 0 {
 		t.recentPeaks[0] = max(t.recentPeaks[0], before.memory+min(fall, peakMargin*limit))
 	}

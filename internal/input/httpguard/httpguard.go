@@ -102,7 +102,13 @@ func (t *Transport) exchangeOf(request *http.Request) exchange {
 	return exchange{deadline: time.Now().Add(t.limits.Time)}
 }
 
-// RoundTrip implements http.RoundTripper.
+// RoundTrip implements http.RoundTripper. It sends one request. If the answer is a redirect, http.Client calls RoundTrip again for the new
+// address, and those calls share an exchange. Each call takes these steps:
+//  1. It starts a timer that cancels the request at the deadline of the exchange. The timer runs until the answer's body is closed.
+//  2. It sends the request: with the login through t.base, or without it through t.anonymous after a redirect to another server.
+//  3. It wraps the answer's body in the type body, which enforces Limits.Bytes and Limits.Memory while the caller reads.
+//  4. It fails for a redirect that is not allowed. Otherwise it stores the exchange in the response, for the next call.
+//  5. For a Kubernetes watch, it stops or extends the timer, because a watch is meant to stay open.
 func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	state := t.exchangeOf(request)
 	ctx, cancel := context.WithCancelCause(request.Context())
@@ -143,6 +149,7 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		}
 	}
 	if !answer.isWatch {
+		// With the announced length, a body that is too large fails before it is read.
 		answer.announced = response.ContentLength
 	}
 	return response, nil

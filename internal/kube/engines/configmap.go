@@ -7,13 +7,19 @@ import (
 	"time"
 )
 
-// An engine is a database or a runtime with a memory setting of its own, such as a buffer pool. That setting is often in a ConfigMap. This
-// file reads each ConfigMap once, and then combines what it says with the spec of each container that uses it. A Set is the list of known
-// engines.
+// An engine is a database or a runtime with a memory setting of its own, such as a buffer pool. A Set is the list of known engines. The
+// setting is often in a ConfigMap, which many containers may use. So this file works in two steps:
+//  1. ReadConfigMap searches each key of a ConfigMap once, and keeps only what it has found.
+//  2. gather combines those findings with the findings in one container's spec (Container). The result is the evidence, from which
+//     Set.Match later chooses the engine and its setting.
 //
-// What a text says about engines is called its signs. They are the engines that it identifies, its mentions (the places that name an option
-// of an engine, each with its value), and its hints (values that look like a memory setting of any program). At most maxSigns are kept,
-// which bounds memory and time.
+// The findings in a text are called its signs. There are three kinds:
+//   - engines: those that the text identifies, as the variable JAVA_OPTS identifies the JVM;
+//   - mentions: options of known engines with their values, such as "innodb_buffer_pool_size = 4G";
+//   - hints: values that look like a memory setting of any program, such as that in "cache_size = 2G".
+//
+// At most maxSigns are kept, which bounds memory and time. The evidence records what is missing from it, so that a setting can be reported
+// as unknown: isIncomplete for what could not be read, and hasUnreadableFile for what was beyond maxSigns.
 
 // reference is a use of a ConfigMap by a container.
 type reference struct {
@@ -137,6 +143,7 @@ func (all *evidence) addConfigMap(s Set, m *ConfigMap, ref reference) {
 			return
 		}
 		if ref.asVariables {
+			// The entry becomes a variable. inVariable marks its mentions if that variable wins over the command line.
 			name := cmp.Or(ref.variable, key)
 			all.add(signs{engines: e.engines, hints: e.hints})
 			all.variables = append(all.variables, s.inVariable(ref.prefix+name, e.mentions)...)

@@ -9,9 +9,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// This file searches the spec of a pod for signs of an engine, which is a database or a runtime with a memory setting of its own. It looks
-// at the image, the command, the variables and the mounts of each container. A Set is the list of known engines, and Set.Match later
-// decides which engine the container runs.
+// This file searches the spec of a pod for signs of an engine, which is a database or a runtime with a memory setting of its own. A Set is
+// the list of known engines. The file only collects findings, in a Container. Set.Match later decides which engine the container runs.
+//
+// podReader.read looks at these places. The examples are for MySQL, and for the JVM:
+//  1. The variables. JAVA_OPTS=-Xmx2g adds the JVM to engines, and -Xmx2g to mentions.
+//  2. The command. "mysqld --innodb-buffer-pool-size=4G" adds MySQL to programs, and the option to arguments.
+//  3. The image. mysql:8 adds MySQL to engines.
+//  4. The mounts. A ConfigMap is added to references, and is read elsewhere. A Secret is never read, and at most sets hasSecret.
+//  5. The init containers, which may write a configuration file. The options in them are added to scripts.
+//
+// So mentions, arguments and scripts all hold options with their values, and differ only in where those were found. They are kept apart
+// because the place decides which value wins.
 
 // Container is what the spec of a container says about engines, and which ConfigMaps say more. Of the text it keeps only amounts such as
 // "2G", because the rest may be secret.
@@ -74,9 +83,9 @@ func (s Set) ByImage(image string) Set {
 
 // podReader reads the containers of one pod.
 //
-// The caller learns of OOM kills from the same watch that brings it pods to read, so a pod that takes long to read delays the kills of all
-// others. The work for one pod is therefore limited by a budget. Each text that is read counts against it. So does each further use of a
-// part of the spec: a variable in other variables, a volume in many mounts, an init container for many containers.
+// The work for one pod is limited by a budget. The caller gets pods and OOM kills from the same watch, so a pod that takes long to read
+// would delay the handling of all kills. Each text that is read counts against the budget. A part of the spec counts again each time that
+// it is used, such as a volume for each of its mounts.
 type podReader struct {
 	set        Set
 	volumes    map[string][]corev1.VolumeProjection // those that have ConfigMaps, Secrets or tokens, by name
@@ -125,6 +134,7 @@ func (r *podReader) read(container *corev1.Container) *Container {
 	command := r.readCommand(c, container)
 	c.arguments = lastOfEach(r.set.scan(command)) // If an option is repeated, the last one counts.
 	c.hints = append(c.hints, hintsIn(command)...)
+	// named has the engines whose program appears anywhere in the command. run has those that the command certainly starts.
 	named, run := r.set.findPrograms(command)
 	byImage := r.set.ByImage(container.Image)
 	for _, e := range r.set {

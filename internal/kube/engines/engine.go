@@ -131,8 +131,8 @@ func (s Set) find(name string) *Engine {
 }
 
 // nameOf returns what messages call the setting if it is given by an option, which may be nil. The first option of a description is the
-// usual way to give the setting, so messages use the setting's name for it. They use the option's own name for any other option, for a
-// share of the limit, and for an option of an engine that runs on a runtime.
+// usual way to give the setting, so it goes by the setting's name: innodb_buffer_pool_size for --innodb-buffer-pool-size. Any other option
+// goes by its own name. So does a first option that gives a share of the limit, or whose engine runs on a runtime.
 func (e *Engine) nameOf(o *option) string {
 	if o == nil || o == o.engine.options[0] && !o.isShare && o.engine.runsOn == "" {
 		return e.setting
@@ -176,8 +176,11 @@ func Parse(file string, data []byte) (*Engine, error) {
 		return nil, r.Err()
 	}
 	e := &Engine{unit: 1, reloads: onCommand}
-	// A description has four lists of options: those whose value is the amount, those that other programs have too and so identify no
-	// engine (short), those whose value is a share of the limit, and those that cap such a share.
+	// A description has four lists of options:
+	//   - options give the setting as an amount, as -Xmx does.
+	//   - short ones do the same, but other programs have them too, so they do not show which engine a container runs.
+	//   - shares give the setting as a share of the memory limit, as -XX:MaxRAMPercentage does.
+	//   - maximums give the most bytes that such a share may come to.
 	var options, short, shares, maximums words
 	if !top.IsNull() {
 		r.Read(top, e.fields(&options, &short, &shares, &maximums))

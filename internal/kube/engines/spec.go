@@ -13,10 +13,18 @@ import (
 )
 
 // An engine is a database or a runtime with a memory setting of its own, and a Set lists the known ones. This file decides which engine a
-// container runs, and what its memory setting is, such as 4 GiB for innodb_buffer_pool_size. The input is the evidence: all that was found
-// in the container's spec and ConfigMaps. A mention is a place in those that names an option of an engine. A hint is a value that looks
-// like a memory setting, but may belong to any program. A value is either an amount of bytes or a share of the memory limit. Where the
-// mentions leave a doubt, the setting is reported as unknown.
+// container runs, and what its setting is. Where there is a doubt, the setting is reported as unknown.
+//
+// The input is the evidence: all that was found in the container's spec and ConfigMaps. Most of it is mentions, which are options of known
+// engines with their values, such as -Xmx2g. A hint is a value that looks like a memory setting, but may belong to any program. The steps
+// are:
+//  1. specOf makes a Spec for each engine of which there is a sign. mentionsFor chooses the mentions that may be in force, and read parses
+//     their values. A value is either an amount of bytes or a share of the memory limit.
+//  2. Match chooses one of those Specs, by rank.
+//  3. Spec.Setting turns its values into bytes, for a given memory limit.
+//
+// For example, a container has JAVA_OPTS=-Xmx1g and the command "java -Xmx2g". The command line wins, so the setting is 2 GiB. Without
+// either option, the JVM's default of 25 % applies, which is 1 GiB under a limit of 4 GiB.
 
 // Spec is the engine that a container runs, and its setting as far as that can be read with certainty.
 type Spec struct {
@@ -74,10 +82,12 @@ func (s Set) Match(c *Container, hasData bool, find func(name string) (m *Config
 	})
 }
 
-// rank orders the engines that match one container, of which the highest counts. The container's own engine with an unknown setting comes
-// first. The container may have options for a helper, such as GOMEMLIMIT beside a database, and those say nothing about the database. Next
-// comes an engine whose setting is given by an option, then one with its default, and last one that is only named and whose setting is
-// unknown.
+// rank orders the engines that match one container. The highest rank wins:
+//   - 3: The engine is clearly identified (isOwn), but its setting is unknown. This comes first, because a known setting may be that of a
+//     helper, such as GOMEMLIMIT beside a database. That says nothing about the database.
+//   - 2: An option gives its setting.
+//   - 1: It has its default setting.
+//   - 0: There is only a weak sign of it, and its setting is unknown.
 func (s *Spec) rank() int {
 	switch {
 	case len(s.values) == 0 && s.isOwn:
@@ -94,7 +104,11 @@ func (s *Spec) rank() int {
 // specOf returns what the evidence says about one engine, or nil if there is no sign of it. It first checks for such a sign, and then reads
 // the values that may be in force. It discards them if any is in doubt, and falls back to the engine's default if nothing sets a value.
 func (all *evidence) specOf(e *Engine) *Spec {
-	// A mention identifies the engine if no other program has the option, and it is not just the end of a longer name.
+	// Two tests look for a sign of the engine, and either is enough. all.engines, the engines that the image or the name of a variable
+	// points to, passes both. isOwn also accepts an option in the command or in a variable. isNamed also accepts the engine's program in
+	// the command, or its option to exit when out of memory.
+	//
+	// An option identifies the engine only if no other program has it, and it is not just the end of a longer name.
 	identifies := func(m mention) bool { return m.engine == e && m.identifies && !m.hasPrefix && m.value != "" }
 	spec := &Spec{engine: e}
 	spec.isOwn = slices.Contains(all.engines, e) || slices.ContainsFunc(slices.Concat(all.arguments, all.mentions, all.variables), identifies)
@@ -146,9 +160,12 @@ func (e *Engine) own(mentions []mention) (own []mention) {
 	return own
 }
 
-// mentionsFor returns the mentions that may be in force, and notes in the spec where they are from. An amount in a variable that overrides
-// the command line, such as _JAVA_OPTIONS, wins. Next comes an amount on the command line. Of all other places, any may be the one that
-// counts.
+// mentionsFor returns the mentions that may be in force, and notes in the spec where they are from. The first of these cases decides:
+//  1. A variable that overrides the command line, such as _JAVA_OPTIONS, has an amount. Only such variables count.
+//  2. The command line has an amount. Only the command line counts.
+//  3. Otherwise it is unknown which place wins, so the mentions in all variables, arguments and files count.
+//
+// all.mentions are those in the variables of the pod's spec, and all.variables are those in variables from ConfigMaps.
 func (all *evidence) mentionsFor(spec *Spec) []mention {
 	e := spec.engine
 	isOutranked := func(m mention) bool { return !m.overrides || !m.isAmount() }
@@ -222,6 +239,9 @@ func (s *Spec) Unknown(limit int64) recommender.Setting {
 
 // Setting returns the engine's setting under a memory limit. A limit of 0 means none. Of several values the highest counts. That may be too
 // high, which does no harm unless it would raise the limit.
+//
+// The Mode of the result says what a new limit does to the setting. With SettingFollows, the setting changes with the limit, as a share
+// does. With SettingFixed, it stays as it is.
 func (s *Spec) Setting(limit int64) recommender.Setting {
 	e, setting := s.engine, s.Unknown(limit)
 	follows := s.derived

@@ -9,9 +9,15 @@ import (
 	"strings"
 )
 
-// An engine is a database or a runtime, and a Set lists the known ones. This file finds the memory setting of an engine, such as -Xmx2g or
-// innodb_buffer_pool_size = 4G, in a text. The text may be a command line, a script, or a file of any format. It is unknown which file an
-// engine reads in which way, so the code looks for the name of an option in any text, and takes what follows for its value.
+// An engine is a database or a runtime, and a Set lists the known ones. This file finds the memory setting of an engine in a text, which
+// may be a command line, a script, or a file of any format. It is unknown which file an engine reads in which way, so the code looks for
+// the name of an option in any text, and takes what follows for its value. For "innodb_buffer_pool_size = 4G", the steps are:
+//  1. option.scan finds the name, whatever its case, and with "_" or "-".
+//  2. option.read checks that the name is not a part of another word.
+//  3. assignedAmount skips the "=", and cuts out "4G". The option and this text form a mention.
+//  4. parseValue later turns "4G" into bytes, as a settingValue.
+//
+// A mention with an empty value says that the option is there but cannot be read. It makes the engine's setting unknown.
 
 // option is a name under which an engine takes its setting.
 type option struct {
@@ -97,8 +103,8 @@ func (o *option) scan(text, normal string) (found []mention) {
 		// A repeated mention moves to the end, because the last one counts on a command line.
 		found = append(slices.DeleteFunc(found, func(other mention) bool { return other == m }), m)
 		if len(found) > maxValues {
-			// Keep one real mention, which may identify the engine. Those without a value make the setting unknown. There are two because
-			// lastOfEach keeps one with a prefix and one without.
+			// There are too many values, so make the setting unknown by mentions without a value. It takes two of them, because lastOfEach
+			// keeps the last mention with a prefix and the last one without. One real mention stays, as it may identify the engine.
 			return []mention{found[0], {option: o}, {option: o, hasPrefix: true}}
 		}
 	}

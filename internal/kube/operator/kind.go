@@ -65,7 +65,12 @@ func KindOf(apiVersion, kind string) string {
 	return kind
 }
 
-// Kind describes a custom resource.
+// Kind is the description of one operator's custom resource. It answers three questions:
+//   - Which workloads and pods belong to a resource? Workload and the fields about labels say that. Most operators make StatefulSets or
+//     Deployments. In other cases the resource makes pods itself, or has another custom kind (Workload) make them.
+//   - May the agent change the resource now? The conditions say that, such as "status.state: ready".
+//   - Where is the size of a container? The parts say that, by a path such as spec.replsets[name=$item].resources. $item stands for the
+//     list item from which a workload is made, such as "rs0", and $container for the name of a container.
 type Kind struct {
 	Type
 
@@ -97,8 +102,8 @@ type Kind struct {
 	templateRef        Path       // leads to a reference to a Deployment that has the pod template
 	observedGeneration Path       // equals metadata.generation once the operator has seen a change
 	updatedReplicas    Path       // the number of updated pods, in the object of the type Workload
-	paused, rolling    conditions // if any holds, the agent waits
-	ready, graceful    conditions // all must hold for the resource to be ready, and for a change not to count as a restart
+	paused, rolling    conditions // if any holds, the operator is paused or is changing pods, and the agent waits
+	ready, graceful    conditions // all of ready must hold for it to be ready; all of graceful, to replace pods without an outage
 	parts              []part
 }
 
@@ -117,7 +122,8 @@ type part struct {
 	setting        setting
 }
 
-// setting is a setting of the engine that gets a share of the memory whenever that changes.
+// setting says where the resource has the engine's setting, so that the agent can change it together with the memory. With a share of 25 %
+// and the suffix "MB", a container that is raised to 2 GiB gets "512MB".
 type setting struct {
 	path   Path
 	share  float64 // if 0, it keeps its present share, and changes only if the resource has SettingAnnotation
@@ -301,6 +307,7 @@ func readPart(r *yamlfile.Reader, n yamlfile.Node) part {
 	// Exactly one of the two must say which container is meant.
 	case (p.container == "") == (p.resources.index(containerVariable) < 0):
 		r.Failf(n, "needs one container: either write `container: NAME`, or select it in resources by [name=%s]", containerVariable)
+	// item must be given if a path has $item, and only then.
 	case (p.item == nil) != (slices.Concat(p.resources, p.replicas).index(itemVariable) < 0):
 		r.Failf(n, "`item` and %s belong together: write both or neither", itemVariable)
 	case p.replicas.index(containerVariable) >= 0:

@@ -33,7 +33,8 @@ type Workload struct {
 
 // MayBe reports whether the workload may be an object of some API version or group, and kind.
 func (w Workload) MayBe(apiVersion, kind string) bool {
-	// KindOf appends the group to a custom kind whose name is ambiguous, as in StatefulSet.apps.kruise.io.
+	// KindOf appends the group to a custom kind whose name is ambiguous, as in StatefulSet.apps.kruise.io. So a qualified kind that is in
+	// kubernetesKinds is really one of Kubernetes, which a custom resource cannot be.
 	qualified := KindOf(apiVersion, kind)
 	if w.isCustom() && slices.Contains(kubernetesKinds, qualified) {
 		return false
@@ -47,8 +48,8 @@ func (w Workload) isCustom() bool {
 	return w.Labels[model.LabelsMissing] == model.LabelsOfCustomResource
 }
 
-// is reports whether the workload is of a custom type. If the type has the name of a kind of Kubernetes, such as StatefulSet, a workload of
-// that kind is taken for Kubernetes' own unless it is known to be a custom resource.
+// is reports whether the workload is of a custom type. It is stricter than MayBe in one case: a StatefulSet of an unknown API group may be
+// a custom type of that name. Here it counts as Kubernetes' own, unless it is known to be a custom resource.
 func (w Workload) is(t Type) bool {
 	return w.MayBe(t.Group, t.Kind) && (w.isCustom() || !slices.Contains(kubernetesKinds, w.Kind))
 }
@@ -119,9 +120,14 @@ func Describes(kinds []*Kind, apiVersion, kind string) *Kind {
 	return nil
 }
 
-// ResourcesIn returns where a custom resource may have the requests and limits of a container. It returns nothing unless the workload is
-// made from this resource. Either the workload's labels show that, or its name is one that the operator would give it. There are several
-// paths if neither shows which item of a list in the resource the workload is made from.
+// ResourcesIn returns where a custom resource may have the requests and limits of a workload's container. It tries each part of the
+// description, and each value of $item in the resource. A path counts if one of two things ties the workload to it:
+//   - The workload's labels name this resource, and match the part and the item (isLabelled).
+//   - The workload has the name that the operator would give it.
+//
+// For example, the resource "db" has the replsets rs0 and rs1, and its operator names workloads "{metadata.name}-$item". The StatefulSet
+// "db-rs1" then gets spec.replsets[name=rs1].resources. There are several paths if several items match, and none if the workload is not
+// made from this resource.
 func (k *Kind) ResourcesIn(resource map[string]any, w Workload, container string) (paths []Path) {
 	owner, ownerName := w.Owner([]*Kind{k})
 	isOwner := owner == k && ownerName == textAt(resource["metadata"], "name")

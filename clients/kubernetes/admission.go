@@ -45,10 +45,16 @@ const (
 // start with the old size. The webhook gives it the noted size instead, which the agent has stored in an annotation on the workload (the
 // note). It may also add a boost, which is extra CPU while the pod starts.
 //
-// The webhook does not call Tidemark's server, and never refuses a pod.
+// The webhook does not call Tidemark's server, and never refuses a pod. ServeHTTP and mutate answer a call, and leave the choice of the
+// size to newPod.admit. The agent may run as several replicas, of which one acts. The others are standbys, and forward the calls to that
+// one if they can.
 //
-// The agent may run as several replicas, of which one acts. The others are standbys, and forward the webhook's calls to that one if they
-// can.
+// A failure around a webhook is easy to miss, so this file also has three independent checks:
+//
+//   - Does the API server call the webhook at all? isCalledFor tests that before the agent evicts a pod, and recordEvictionCall sees the
+//     call.
+//   - Was a pod refused after the webhook had answered? awaitPod starts a timer, and hasLostPod reports that no pod has appeared.
+//   - Was a pod created without the webhook's answer? checkSized examines each new pod, unless expectUnsizedPod has excused its workload.
 type admission struct {
 	*Controller
 
@@ -164,16 +170,16 @@ func (a *admission) mutate(ctx context.Context, request *admissionv1.AdmissionRe
 	}
 	before.Namespace = request.Namespace
 	pod, isDryRun := before.DeepCopy(), request.DryRun != nil && *request.DryRun
-	// The agent asks whether a size would be admitted by creating a pod, a probe, in a dry run. A probe has to keep the size that it asks
-	// about, and must not get the noted size.
+	// The agent tests whether the API server would accept a size by creating a pod in a dry run. AdmitProbe recognizes such a pod, a
+	// "probe". It has to keep the size that is being tested, and must not get the noted size.
 	if isDryRun && a.prober.AdmitProbe(pod) {
 		return patchBetween(&before, pod)
 	}
 	if !a.isSizing(request.Namespace) {
 		return nil, nil
 	}
-	// A standby that has forwarded this call waits for half of the timeout. So all optional work has to end before that: the reads after
-	// 4/16 of the time, the check where the pod fits after 6/16, and the dry run after 7/16.
+	// A standby that has forwarded this call waits for half of the timeout, so all optional work has to end before that. With 10 seconds
+	// left, the reads end after 2.5 seconds, the check where the pod fits after 3.75, and the dry run after about 4.4.
 	deadline, _ := ctx.Deadline()
 	now, left := time.Now(), time.Until(deadline)
 	call := &newPod{
@@ -333,8 +339,9 @@ func (a *admission) checkSized(pod *corev1.Pod) {
 	if now.Sub(created) > time.Minute {
 		return // The watch has been interrupted, so the pod may have been resized since.
 	}
-	// Ask what the webhook would make of the pod as it is, with the pod's size in place of the template's. The size may come from an older
-	// template or from another webhook, and that is no failure.
+	// The pod's size may come from an older template or from another webhook, and that is no failure. So treat that size as the template's,
+	// and compute what the webhook would give each container (note.Admit). If that differs from what the container has, the webhook has
+	// missed the pod.
 	w = withAmountsOf(pod, w)
 	for _, container := range kube.LongRunning(&pod.Spec) {
 		wasNoted := !note.Read(w, container.Name, now).ChangeTime().After(created) // The note is older than the pod.

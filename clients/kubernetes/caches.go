@@ -28,11 +28,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file has the informers for pods and workloads. Each event enqueues the workload that it concerns. To save memory in large clusters,
-// the caches keep only the fields that the agent reads (see strip), so most writes are decided from fresh reads instead.
+// This file has the informers for pods and workloads of the agent, Tidemark's controller that resizes pods in place. It has four parts:
 //
-// The agent is Tidemark's controller in the cluster, which resizes pods in place. It stores the applied size in an annotation of the
-// workload, a "note", from which its webhook sizes new pods. A "step" is one decision for one container of a workload, and its execution.
+//  1. startCaches runs the informers, and serve makes them available to a namespace once they are synced.
+//  2. OnAdd, OnUpdate and OnDelete enqueue the workload that an event concerns. The agent then takes a "step" for each of its containers,
+//     which is one decision and its execution.
+//  3. getWorkload, lastKnown and listPods read from the caches. recordPatch and recordResize add the results of the agent's own writes, so
+//     that those reads show them before the watch does.
+//  4. strip drops the fields that the agent does not read from the caches, which saves memory in large clusters.
+//
+// The cached objects are therefore incomplete. A step can use them to find that there is nothing to do, or that it has to wait. Before
+// nearly every write, it reads again from the API server.
+//
+// The agent stores the applied size in an annotation of the workload, a "note", from which its admission webhook sizes new pods.
 
 // resizeAnswerLifetime is how long the pod that a resize returns replaces the cached pod while the watch lags. After that, the agent asks
 // the API server whether the kubelet has applied the resize.
@@ -241,8 +249,12 @@ func (c *caches) getWorkload(ctx context.Context, key workloadKey) (*pods.Worklo
 	return w, err
 }
 
-// lastKnown returns a workload without asking the API server, or nil. isWatched is false for the workload of an operator, whose custom
-// resource is not watched. The result may then be of any age. The caches may be nil.
+// lastKnown returns a workload without asking the API server, or nil. The caches may be nil. There are three cases:
+//
+//   - A built-in workload that no known operator owns comes from the informer. Only then is isWatched true.
+//   - A built-in workload that an operator owns also comes from the informer, but lacks the operator's custom resource, which is not
+//     watched.
+//   - A custom resource, or the workload of a strict operator, comes from the last read by getWorkload. That may be of any age.
 func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
 	if c == nil {
 		return nil, false
@@ -250,8 +262,8 @@ func (c *caches) lastKnown(key workloadKey) (w *pods.Workload, isWatched bool) {
 	actuator := c.controller.actuator
 	if object := c.getBuiltIn(key); object != nil {
 		w := pods.NewWorkload(object, actuator.Operators.enabled()...)
-		// The cached object is enough unless it belongs to a strict operator, which may delete it or replace its pods when it finds a
-		// change. The notes are then not on the object, but on the custom resource or in memory.
+		// A strict operator may delete its workload or replace the pods when it finds a change. So the notes of such a workload are not on
+		// the cached object, but on the custom resource or in memory.
 		if kind, _ := w.FindOwner(actuator.Operators.enabled()); kind == nil || w.StrictOperator == "" {
 			actuator.addNotes(w)
 			return w, kind == nil
@@ -325,9 +337,11 @@ func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, er
 	return found, err
 }
 
-// These small entries replace the managed fields of a cached workload. They keep the two facts that the agent reads from those. The owner
-// of the selector has created the workload, and may be an operator. The owner of the annotation tidemark.dev/mode, by which a team turns
-// sizing on or off, has the time at which that was last written.
+// The managed fields of a workload are large, and the agent reads only two facts from them. strip keeps one small entry for each:
+//
+//   - An entry with ownsSelector names the manager that has created a StatefulSet, which may be an operator.
+//   - An entry with ownsMode has the time at which the annotation tidemark.dev/mode was last written. A team turns sizing on or off by
+//     that.
 var (
 	ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
 	ownsMode     = metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + labelname.OwnPrefix + modeSetting + `":{}}}}`)

@@ -24,13 +24,17 @@ import (
 )
 
 // This file reads the objects of a namespace that constrain its workloads: ResourceQuotas, LimitRanges, PodDisruptionBudgets and
-// autoscalers. They are read for a step, which is one decision for a service and its execution.
+// autoscalers. They are read for a step, which is one decision for a service (one container of a workload) and its execution. The read
+// methods add them to s.Constraints, from which the decision learns what is allowed.
 //
-// Hundreds of pods may be OOM-killed at once, so a rescue (an urgent scale-up) takes these objects from watches. Any other change has the
-// time to list them from the API server.
+// A step normally lists these objects from the API server. But hundreds of pods may be OOM-killed at once, and their "rescues" (urgent
+// scale-ups) have no time for that. So a rescue (see mayUseWatches) reads them as follows:
 //
-// A service is one container of a workload. The read methods add to s.Constraints, from which the planner, the package that makes the
-// decision, learns what is allowed.
+//   - LimitRanges, PodDisruptionBudgets and HorizontalPodAutoscalers come from an informer (watchedOrListed).
+//   - ResourceQuotas come from an informer only if it shows none, or if the step reads everything else from informers too (readQuotas).
+//   - VerticalPodAutoscalers come from a list that is up to a minute old (listVerticalAutoscalers).
+//
+// If an informer is missing, not synced or failing, a rescue lists its objects too.
 
 var (
 	quotaKind      = builtInKind{"", "resourcequotas", &corev1.ResourceQuota{}}
@@ -130,8 +134,9 @@ func (s *step) readQuotas(ctx context.Context) (err error) {
 	return err
 }
 
-// readQuotasAgain adds a second copy of the quotas, after the pods have been listed. A pod may be created or deleted between the read of a
-// quota and that of the pods. One of the two copies then shows that pod's share as free, so the planner has to check a raise against both.
+// readQuotasAgain adds a second copy of the quotas, after the pods have been listed. Quotas and pods cannot be read at the same moment, and
+// a pod may be created or deleted in between. The usage in one of the two copies then lacks a pod that is in the list, so that copy shows
+// too much as free. A raise therefore has to fit both copies.
 func (s *step) readQuotasAgain(ctx context.Context) error {
 	if len(s.Constraints.Quotas) == 0 {
 		return nil

@@ -19,12 +19,18 @@ import (
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
-// This file evicts a pod once the planner has decided that it has to be replaced, for example by a larger one on another node. Dry runs
-// come first, so that no pod is removed whose replacement (its successor) would be refused.
+// This file evicts a pod that has to be replaced, for example by a larger one on another node. The workload's template still has the old
+// size, so the agent's admission webhook gives the new size to the replacement (the "successor"). An eviction has two parts:
+//
+//  1. probeEviction makes dry runs, so that no pod is removed whose successor would be refused or would miss the webhook.
+//  2. evict makes the real request. If the pod has just changed, it checks the decision and tries again, for three attempts in all.
+//
+// If the API server rejects a request in either part, recordRefusal starts a backoff for the pod, which doubles from 15 seconds to 2
+// minutes. Until that has passed, probeEviction returns the same error without a request.
 //
 // The planner is the package that decides what to do. A step is one such decision for one container of a workload and its execution, and
-// holds the workload's lock. The agent's admission webhook gives the successor its size, because the template still has the old one. Errors
-// from wait say that a later attempt may succeed, and errors from refuse that somebody has to change something first.
+// holds the workload's lock. Errors from wait say that a later attempt may succeed, and errors from refuse that somebody has to change
+// something first.
 
 // maxEvictionAttempts is how often one step tries to evict a pod that keeps changing.
 const maxEvictionAttempts = 3

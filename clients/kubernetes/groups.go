@@ -30,9 +30,17 @@ import (
 // original workload is called the base. A recommendation lists the groups and their targets, and this file creates, scales and deletes the
 // copies to match.
 //
-// A service is one container of a workload, and a policy is the configuration by which Tidemark's server sizes it. Nothing here blocks
-// until pods are ready. A function makes one write or check, and returns an error from wait, which has the agent call again after a delay.
-// An error from refuse says that somebody has to change something first.
+// There are two entry points, and each group belongs to one of them:
+//
+//   - applyGroups handles the groups whose target differs from their current size. The agent calls it to apply a recommendation.
+//   - maintainGroups handles all other groups, about once a minute. It carries edits of the base, such as a new image, over to the copies.
+//
+// Nothing here blocks until pods are ready. A call makes at most one write for each group, and then returns an error from wait even though
+// the write has succeeded. That error has the agent call again after a delay. For a new group of a Deployment with 3 replicas, the first
+// call creates the copy, the next calls find its pods not ready, and the last one returns nil. An error from refuse says that somebody has
+// to change something first.
+//
+// A service is one container of a workload, and a policy is the configuration by which Tidemark's server sizes it.
 
 const (
 	// copyAnnotation on a copy holds a hash of the spec that the agent last gave it. The spec itself cannot be compared, because others may
@@ -342,11 +350,12 @@ func (k *Controller) maintainGroupsOf(ctx context.Context, r *tidemarkv1.Recomme
 	return first
 }
 
-// maintainGroup updates a copy after its base has changed. It also finishes a removal, because the server counts a group without replicas
-// as gone while its object still exists.
+// maintainGroup looks after the copy of a group whose target does not change:
 //
-// A copy may have replicas although the recommendation wants none and knows of none. It is then removed only if the recommendation has the
-// state OK, which means that it is based on usage data. Without data, the server cannot know whether those replicas are needed.
+//   - If the group should have replicas, the copy gets the base's latest spec, and keeps its number of replicas.
+//   - If it should have none and the copy has none, the copy is deleted. The server already counts such a group as gone.
+//   - If it should have none but the copy has some, the server does not know of those. The copy is removed only if the recommendation has
+//     the state OK, which means that it is based on usage data. Without data, the server cannot know whether those replicas are needed.
 func (c *groupChange) maintainGroup(ctx context.Context, g *tidemarkv1.Group) error {
 	object, err := c.findCopy(ctx, g)
 	switch {

@@ -11,12 +11,19 @@ import (
 )
 
 // When the agent evicts a pod, it has checked that there is room (free capacity on a node and under the quotas) for the pod that replaces
-// it. Until that pod has a node, no other service may use this room for a raise or an eviction of its own. This file tells each step which
-// room is kept in this way. A step is one decision for a service and its execution.
+// it. Until that pod has a node, no other service may use this room for a raise or an eviction of its own. This file keeps the room for it.
 //
-// A service is one container of a workload, and an "action" is the decision of a step. Each action has "commitments": the room that its
-// service counts on. The Controller's roomSharer collects those of all services. Steps run concurrently, so it also counts the evictions,
-// by which a step can tell that what it has read is out of date.
+// A service is one container of a workload. A step makes one decision for a service (an "action"), and executes it. The steps of different
+// workloads run concurrently, and coordinate through the Controller's roomSharer:
+//
+//  1. Before it decides, a step reads the room that the other services keep, and the number of evictions so far (readKeptRoom).
+//  2. Before it writes, it publishes the room that its own service counts on, its "commitments" (publishCommitments).
+//
+// For example, steps A and B both read a count of 7 evictions, and both choose the last 4 GiB of a node. A publishes its eviction first,
+// which raises the count to 8. B then finds that the count has changed. It decides again, and now sees that A keeps those 4 GiB.
+//
+// Commitments are lost when the agent restarts. For a while after a start, readWorkloadsInTransit therefore finds the workloads that may be
+// replacing a pod, and keptForOthers derives their room from their annotations.
 
 // readKeptRoom adds the room that is kept for the evicted pods of all other services to the constraints.
 func (s *step) readKeptRoom() {

@@ -18,13 +18,17 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
-// This file finds the workload and the container that a recommendation is for. A recommendation names a service as "tenant/name". If one of
-// Tidemark's sources has seen that service in Kubernetes, the recommendation also names its workload. Otherwise the workload is derived
-// from the service's name, by the pattern in Actuator.Workload.
+// This file finds the workload and the container that a recommendation is for. A recommendation is for a service, which is one container of
+// a workload and has a name of the form "tenant/name". findService takes three steps:
 //
-// A service is one container of a workload, and a source is a program that reports usage to Tidemark's server. The default pattern maps the
-// service shop/cart to the workload cart in the namespace shop. Errors from refuse say that somebody has to change something before the
-// recommendation can be applied.
+//  1. locate finds the namespace and the name of the workload. The recommendation has them if a source, which is a program that reports
+//     usage to Tidemark's server, has seen the service in Kubernetes. Otherwise they follow from the service's name, by the pattern in
+//     Actuator.Workload. The default pattern maps shop/cart to the workload cart in the namespace shop. Any other pattern also overrules a
+//     source.
+//  2. findWorkload reads the workload. If its kind is not certain, it tries each one from kindsOf.
+//  3. containerFor checks that the agent may change the workload, and chooses the container.
+//
+// Errors from refuse say that somebody has to change something before the recommendation can be applied.
 
 const (
 	defaultWorkload = "{tenant}/{name}"
@@ -145,7 +149,8 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.
 	switch {
 	case len(found) == 0 && !a.supports(kinds[0]):
 		return nil, refuse("%s is a %s, which the agent does not resize unless you %s", key.path(), key.kind, planner.HowToEnable(key.kind))
-	// The source knows no UID, and so no API group, and could not report the labels. The kind may be an operator's with a built-in name.
+	// The source has reported neither the labels nor the UID of the workload, and so no API group. The workload may be an operator's own
+	// kind that is only named like a built-in one, such as another StatefulSet.
 	case len(found) == 0 && r.GetLabels()[model.LabelsMissing] != "" && r.GetWorkload().GetUid() == "":
 		return nil, refuse("there is no %s %s; if it is of another API group, %s", strings.Join(kinds, " or "), key.path(), planner.HowToEnable(""))
 	case len(found) == 0:
@@ -164,6 +169,7 @@ func (a *Actuator) findWorkload(ctx context.Context, from reader, r *tidemarkv1.
 func (a *Actuator) containerFor(w *pods.Workload, r *tidemarkv1.Recommendation) (string, error) {
 	reported, containers := a.reportedWorkload(r), w.Template.Spec.Containers
 	service, isSidecar := model.MainService(model.WholeService(r.GetService(), r.GetLabels()), r.GetWorkload())
+	// chosen is the container to size if there are several and the recommendation names none. An annotation overrules --container.
 	annotatedService, chosen := w.Annotations[serviceAnnotation], cmp.Or(w.Template.Annotations[pods.ContainerAnnotation], a.Container)
 	// A team may have put settings for Tidemark on a custom resource. If no source has reported them, the recommendation may violate them.
 	unread := checkUnreadSettings(w, r)

@@ -19,9 +19,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/wait/ctxtime"
 )
 
-// This file decides which namespaces the agent watches. For each, it checks the agent's permissions, warns of those that are missing, and
-// starts the informers. The agent follows a namespace from the time at which a flag names it, a recommendation for one of its workloads
-// arrives, or the agent's admission webhook is called for one of its pods.
+// This file decides which namespaces the agent watches. A namespace goes through these stages:
+//
+//  1. follow adds it, when a flag names it, a recommendation for one of its workloads arrives, or the agent's admission webhook changes one
+//     of its pods.
+//  2. runNamespaces notices it, and starts runNamespace in a goroutine.
+//  3. runNamespace checks the agent's permissions, and warns of those that are missing. If the informers for the whole cluster run, the
+//     namespace shares them. Otherwise it gets informers of its own, as soon as the permissions allow that.
+//  4. Changes of its workloads wait for the informers in awaitFirstList, but for at most maxFirstList. namespace.started ends that wait. It
+//     is also closed if the informers cannot start, so only namespace.caches tells whether there are any.
+//  5. runNamespaces stops and removes it once nothing needs it, and the webhook has not been called for it for recentCallWindow.
 
 const (
 	// permissionsInterval is how often missing permissions are checked again.
@@ -120,7 +127,7 @@ type namespace struct {
 	name            string
 	followed        time.Time              // since when
 	stop            context.CancelFunc     // nil until it runs; guarded by Controller.mu
-	started         chan struct{}          // closed once the caches are synced, or cannot be started at the moment
+	started         chan struct{}          // closed once changes no longer have to wait for the informers
 	setStarted      func()                 // closes started; may be called more than once
 	caches          atomic.Pointer[caches] // nil until they are synced
 	lastWebhookCall atomic.Int64           // when the webhook was last called for it, in Unix seconds

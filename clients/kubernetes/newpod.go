@@ -25,9 +25,20 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube/operator"
 )
 
-// This file decides the size of a pod that is being created. The pod normally gets the noted size, which the agent has stored in an
-// annotation on the workload (the note). It may also get a boost, which is extra CPU while it starts. It gets less than the noted size if
-// that would preempt another pod, if only a later release needs that memory, or if an admission policy would refuse it. Begin with admit.
+// This file decides the size of a pod that is being created, for the admission webhook of Tidemark's agent. The agent resizes pods in place
+// and leaves their template alone. It stores the applied size in an annotation on the workload (the "note"), and a new pod normally gets
+// this noted size. The pod may also get a "boost", which is extra CPU while it starts.
+//
+// newPod.admit first finds the pod's workload, and checks that the agent sizes it. It then takes these steps:
+//
+//  1. decidePlacement lowers the size if the pod might otherwise preempt another, and chooses the boosts.
+//  2. limitToRelease lowers the memory if the pod is from an earlier revision of the template, which needs less.
+//  3. limitToAdmitted creates the pod in a dry run, and lowers whatever the API server would not accept.
+//  4. note.AdmitPod and addBoost write the result into the pod.
+//
+// Steps 1 to 3 do not change the pod. They fill in a placement, which lists the exceptions from the noted size. For example, the template
+// has 1 GiB and the note has 4 GiB, but a policy of the cluster allows only 3 GiB. Step 3 then puts the most that the dry runs have shown
+// to be allowed into placement.smaller, and the pod starts with that.
 
 // newPod is one call of the webhook for a pod. It reads from the informers' caches where it can. When many pods are created at once, their
 // calls share all other reads and computations through a burstCache.
@@ -101,6 +112,7 @@ func (p *newPod) admit(ctx context.Context) (err error) {
 		// that the pod appears.
 		p.awaitPod(p.workload)
 	}
+	// Tell the next decision for this workload that a new pod is being created.
 	if note.HasAny(p.workload) {
 		p.lastNewPods.Store(key, time.Now())
 	}
@@ -136,9 +148,15 @@ func cronJobByName(job workloadKey) workloadKey {
 	return workloadKey{job.namespace, pods.CronJob, name}
 }
 
-// readWorkload returns the workload from the caches. It asks the API server if they lack the workload or its custom resource, or if the
-// pod's size differs from the cached template. In the last case somebody may just have edited the template, and the workload's controller
-// may have seen that before the agent. Such an edit makes the noted size invalid.
+// readWorkload returns the pod's workload. It takes it from the caches, except in these cases, in which it asks the API server:
+//
+//   - The caches lack the workload. The call then waits for the answer until its deadline.
+//   - The workload is or belongs to a custom resource, which is not watched.
+//   - The pod's size differs from the cached template. Somebody may just have edited the template, and the workload's controller may have
+//     seen that before the agent. Such an edit makes the noted size invalid.
+//
+// In the last two cases, it waits only until readsDue. Without an answer, it returns the cached workload, with the pod's size in its
+// template.
 func (p *newPod) readWorkload(ctx context.Context, key workloadKey) (*pods.Workload, error) {
 	known, isWatched := p.cachesOf(key.namespace).lastKnown(key)
 	due := p.deadline
@@ -197,15 +215,16 @@ func sizesOf(pod *corev1.Pod) (sizes []pods.Size) {
 	return sizes
 }
 
-// placement is the part of a new pod's size that depends on where the pod can run. Both maps are by container. With the zero value, the pod
-// gets its noted size and no boost.
+// placement says how a new pod differs from its noted size. Both maps are by container. With the zero value, the pod gets its noted size
+// and no boost.
 type placement struct {
 	smaller map[string]pods.Size // the size that the container gets instead, if its noted size is too large
 	boosts  map[string]*kube.Boost
 }
 
-// decidePlacement returns the pod's placement. The computation looks at every pod in the cluster, which is too slow to repeat for each pod
-// of a scale-out. So it is made once, for all the pods that the workload lacks, and calls for equal pods share the result.
+// decidePlacement returns the smaller sizes and the boosts that follow from the free capacity of nodes and quotas. The computation looks at
+// every pod in the cluster, which is too slow to repeat for each pod of a scale-out. So it is made once, for all the pods that the workload
+// lacks, and calls for equal pods share the result.
 func (p *newPod) decidePlacement(ctx context.Context) placement {
 	w, boosted := p.workload, p.containersToBoost(ctx)
 	// A dry run preempts no pod, and the agent's own dry runs have to ask about the full size.
@@ -284,8 +303,8 @@ func (p *newPod) limitToAdmitted(ctx context.Context, placed placement) placemen
 				continue
 			}
 			cuts[q.Container] = answer.Size
-			// The boost was refused, and the search for the most CPU that is admitted may have used up its dry runs before it has tried the
-			// memory. Ask again without the boost.
+			// The question included a boost, and the answer has less than the noted memory. The prober searches for the largest accepted
+			// size with a limited number of dry runs, and may have spent them all on the CPU. So ask again without the boost.
 			if size := lasting[q.Container]; q.To != size && size[pods.Memory].Exceeds(answer.Size[pods.Memory]) {
 				q.To = size
 				if answer = p.prober.AskAboutNewPod(ctx, w, q); !answer.IsUnknown {

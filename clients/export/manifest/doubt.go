@@ -11,14 +11,18 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The proof (see proof.go) renders the repository before and after an edit. But a rendering is only a model of what the deployer, such as
-// Flux or Argo CD, really does. This file checks whether the model can be trusted for an edit: the object has to count as deployed, no
-// field of the deployer may hold the edit back, and the rendered requests and limits have to agree with the cluster. An edit that fails
-// here is "unproven": it is printed, and not written.
+// An export edits the requests and limits (the "amounts") in a Git repository. It tests each edit by rendering the repository, as Kustomize
+// and Helm would. But that rendering is only a model of what the deployer, such as Flux or Argo CD, really does. This file checks whether
+// the model can be trusted for an edit. An edit that fails one of these checks is "unproven": it is printed, and not written.
 //
-// An Entry is the size to export for one service, which is one container of a workload. A match is the rendered object that was found for
-// it, with the path of its "block", the map with its requests and limits (its "amounts"). An editSet is one way to edit the files so that
-// the block gets that size. An obstacle tells the user why a size is not written.
+//  1. No LimitRange in the repository refuses the new size (deploymentDoubt).
+//  2. The object counts as deployed, and no field of its deployer holds the edit back (deploymentDoubt).
+//  3. The rendered amounts are those that the workload has in the cluster, or had earlier (isConfirmed). If the rendering requests 2 CPUs
+//     and the cluster has only ever had 500m, something else may set the request, and would override the edit too.
+//
+// An Entry is the new size of a service, which is one container of a workload. A match is the rendered object that was found for it, with
+// the path of its "block", the map with its amounts. An editSet is one way to edit the files for that size. An obstacle tells the user why
+// a size is not written.
 
 // unproven returns the obstacle for an edit that fails here. It is final, because edits for other services cannot remove the doubt.
 func unproven(why, remedy string) *obstacle {
@@ -59,8 +63,9 @@ func (m *matcher) deploymentDoubt(u *update, objects []*gitops.Object, files []s
 	}
 	w := u.entry.GetWorkload()
 	for _, o := range objects {
-		// The object's root is the deployment of a directory or a file that has produced it. That root is reached if it follows from a path
-		// that the user has named with --root, or, without that flag, if Flux or Argo CD deploys it or they deploy nothing here.
+		// o.Root is the deployment of a directory or a file that has produced the object, and IsReached says that it counts as deployed. If
+		// the user has named paths with --root (m.repository.Roots), the root has to follow from one of them. Otherwise Flux or Argo CD has
+		// to deploy it, unless they deploy nothing in this repository.
 		if !o.Root.IsReached && len(m.repository.Roots) > 0 {
 			return unproven("the named roots do not lead to "+o.Root.Start(), "if the cluster is deployed from there too, add it as a root")
 		}
@@ -82,9 +87,9 @@ func (m *matcher) deploymentDoubt(u *update, objects []*gitops.Object, files []s
 func (m *matcher) isConfirmed(e Entry, c match) bool {
 	o := c.object
 	if o.Release != nil {
-		// The match is a Helm release whose chart is not in the repository, so equal amounts are the only evidence that the container gets
-		// this block of values. An earlier size counts only if Tidemark has changed the service, which would explain why the pods differ
-		// from the values now.
+		// The match is a Helm release whose chart is not in the repository. So equal amounts are the only evidence that the container gets
+		// this block of values. Earlier amounts count only if Tidemark has changed the service, as that explains why the pods now differ
+		// from the values.
 		isResizedByUs := e.GetLastChange().GetCode() != ""
 		return m.hasPresentAmounts(e, o, c.block) || (isResizedByUs && m.hadAmounts(e, o, c.block))
 	}
@@ -93,13 +98,16 @@ func (m *matcher) isConfirmed(e Entry, c match) bool {
 	if hasDefaults && written == (kube.Resources{}) {
 		return true // The manifest has no amounts, so those of the pods may be the defaults of a LimitRange.
 	}
-	// If the pods have an amount that their complete manifest lacks, something outside the repository adds it, and may also override the
-	// edit. A patch, an operator's resource or a namespace with a LimitRange explains a missing amount.
+	// The amounts that the block has must equal those in the cluster. The block must also have each amount that the entry changes and that
+	// the pods have (isComplete). Suppose that the pods have a memory limit, and the manifest has none. Then something outside the
+	// repository adds that limit, and may override the edit too. This second test is skipped where a missing amount is normal
+	// (mayBePartial): outside a pod spec, as in an operator's resource, in a patch, and in a namespace with a LimitRange.
 	_, isInPod := podSpecAround(o.Tree, c.block)
 	mayBePartial := !isInPod || o.Patch != nil || hasDefaults
 	isComplete := func(inCluster kube.Resources) bool {
 		return mayBePartial || !lacksAny(withDefaultRequests(written), e.changingOf(inCluster))
 	}
+	// Compare with the present size in the cluster, which is e.Unchanged, and then with each earlier one.
 	if m.hasPresentAmounts(e, o, c.block) && isComplete(resourcesOf(e.Unchanged())) {
 		return true
 	}

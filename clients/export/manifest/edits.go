@@ -13,15 +13,25 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/quantity"
 )
 
-// This file chooses the edits that give one rendered object its new requests and limits (its "amounts").
+// This file chooses the edits of files that give one rendered object, such as a Deployment, its new requests and limits (its "amounts").
 //
-// It relies on the trace (see trace.go), which has the "site" of each amount, where it is written in a file, and its "destinations", where
-// it arrives in rendered objects. An amount is edited at its site if that changes nothing else. If the site is in a base that staging and
-// production share, the amount is instead added to a patch or to Helm values that only this object gets.
+// The difficulty is that one line of a file may serve several objects. Suppose that staging and production both get "cpu: 2" from a
+// Kustomize base, and only production should get 500m. That line must stay, and 500m has to be added to a patch that only production gets.
+// The trace (trace.go) shows such sharing. It knows the "site" of each amount, which is where it is written in a file. It also knows the
+// site's "destinations", which are the places in rendered objects that get the amount.
 //
-// A "block" is a map with requests and limits. An update lists the values that have to change in one block, and each of those is a "write".
-// An obstacle tells the user why a size is not written. In a gitops.Object, Release is set if the object stands for a Helm release and its
-// values, MadeBy is the release whose chart has rendered the object, and Root is the deployment of a directory that it belongs to.
+// editSetsFor is the entry point. It makes an update, which lists the values that have to change (the "writes") in the container's map of
+// requests and limits (its "block"). It then looks for a place for each write, in this order:
+//
+//  1. The amount's own site, if checkEdit allows that (tracedEditSets).
+//  2. The Helm values that override the amount (overrides).
+//  3. Another block or document from which the object is made, such as a patch (insertionPoints).
+//  4. If there is no such place, an empty or missing block of Helm values that the chart may read (trials).
+//
+// Each place from 2 to 4 gives an alternative, an editSet. If there is none, an obstacle tells the user why the size is not written.
+//
+// In a gitops.Object, Release is set if the object stands for a Helm release and its values. MadeBy is the release whose chart has rendered
+// the object. Root is the deployment of a directory that the object belongs to.
 
 // editSet is one way to make an update: the edits of files that together give a service its size.
 type editSet struct {
@@ -45,7 +55,7 @@ type editFinder struct {
 	problems   []gitops.Problem      // the parts of the repository that cannot be rendered
 	marked     map[*yaml.Node]string // for each map in a block with a marker, the service that the marker names
 	isDeployed func(*gitops.Object) bool
-	claimed    map[gitops.ID][]string  // the services that run from each object
+	claimed    map[gitops.ID][]string  // by object, the services that are deployed from it
 	charts     chartUsers              // how many releases get the defaults of each chart
 	isCopy     map[*gitops.Object]bool // the objects in the copies of any edit set, and their Helm releases
 }
@@ -104,6 +114,7 @@ func (f *editFinder) tracedEditSets(u *update, o *gitops.Object) (sets []editSet
 		if s == nil && w.path.text(u.tree) != "" { // The object has the amount, but the trace cannot tell from which file.
 			return nil, f.notWritten(o, w.path)
 		}
+		// The object lacks the amount so far, so it has to be added somewhere.
 		if s == nil {
 			pending = append(pending, w)
 			continue
@@ -120,6 +131,8 @@ func (f *editFinder) tracedEditSets(u *update, o *gitops.Object) (sets []editSet
 		pending = append(pending, w)
 		why = cmp.Or(why, blocked)
 	}
+	// If all amounts can be edited at their sites, that is the only edit set. Otherwise each choice below is one way to make all pending
+	// writes, and is combined with the edits in place.
 	if len(pending) == 0 {
 		return []editSet{{update: u, object: o, edits: inPlace}}, nil
 	}

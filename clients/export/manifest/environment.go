@@ -9,14 +9,24 @@ import (
 )
 
 // A repository often has the same workload several times: for each environment, in examples, and as test data. This file decides which of
-// these candidates the cluster runs.
+// these candidates the cluster runs. For example, the Deployment web may be rendered from base, overlays/staging and overlays/prod. With
+// --environment prod, the last one is chosen. The caller takes these steps:
 //
-// Much of the evidence is in a candidate's root, which is the deployment of a directory or a file that has produced it. A root "is reached"
-// if it counts as deployed. A release "is assumed" if the repository has its chart, but nothing that installs it.
+//  1. isCopy drops the objects that only look like the workload, such as examples.
+//  2. narrow keeps the candidates with the best evidence. Most of the logic is there.
+//  3. joinCopies merges the remaining ones if they are meant to have the same size, as in two clusters of one environment.
+//  4. checkRoot refuses the chosen one if its chart cannot be rendered, or if its files may serve other clusters too.
 //
-// A candidate (the type match) is a rendered object with the path of its "block", the map with the requests and limits, which are its
-// "amounts". An Entry is the size to export for a service, which is one container of a workload. A deployer is the object of Flux or Argo
-// CD that deploys a root. m.Environment is the value of --environment, and m.repository.Roots are the values of --root.
+// A candidate (the type match) is a rendered object with the path of its "block", the map with the requests and limits (the "amounts"). An
+// Entry is the new size of a service, which is one container of a workload. m.Environment is the value of --environment, and
+// m.repository.Roots are the values of --root. These facts about a candidate's object are the evidence:
+//
+//   - Root is the deployment of a directory or a file that has produced it. Root.Deployer is the object of Flux or Argo CD that deploys it.
+//   - Root.IsReached says that the root counts as deployed.
+//   - Root.IsOf(name) says that a cluster, a directory or a file of values on the way to the root has that name.
+//   - Release is set if the object is no workload, but stands for the values of a Helm release.
+//   - isAssumed says that the object is from a chart that is in the repository, but that nothing there installs. Only such an object has a
+//     Root.Environment, such as prod if it is rendered with values-prod.yaml.
 
 // narrow returns the candidates for which there is the best evidence. For a candidate that is a Helm release, it also looks up the
 // service's block in the values.
@@ -31,9 +41,8 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 	// Drop the candidates that fit by name alone, unused patches, and those that lose to a deployed candidate.
 	found = prefer(found, func(c match) bool { return !m.sharesOnlyItsName(e, c) && !isUnusedPatch(c) })
 	found = prefer(found, func(c match) bool { return !m.isOutranked(e, c, found) })
-	// Go by the environment. IsOf holds if a cluster, a directory or a file of values on the way to the root has that name.
-	// Root.Environment is set only for an assumed release, such as prod for values-prod.yaml. If the user has named another environment, it
-	// is dropped.
+	// Prefer the candidates of the environment. If the user has given it a name other than the cluster's, first drop the assumed releases
+	// of all other environments.
 	name := m.environmentOf(e)
 	if name != e.GetWorkload().GetCluster() {
 		found = slices.DeleteFunc(found, func(c match) bool { return c.object.Root.Environment != "" && !c.object.Root.IsOf(name) })
@@ -43,9 +52,14 @@ func (m *matcher) narrow(e Entry, found []match) []match {
 	found = slices.DeleteFunc(slices.Clone(all), func(c match) bool {
 		return slices.ContainsFunc(all, func(other match) bool { return m.deploymentRank(e, other.object) > m.deploymentRank(e, c.object) })
 	})
-	// The rest are deployed alike, so only what they have in common with the workload tells them apart: a namespace, being a rendered
-	// object or a release with the name of a rendered one, labels, the name of the cluster, the directory from which the deployment starts,
-	// and an environment that is a word of the namespace.
+	// The rest are equally certain to be deployed. Break the tie by these filters, one for each function below:
+	//
+	//  1. The object names its namespace.
+	//  2. It is a rendered object, or a release with the same name as a rendered one.
+	//  3. Its labels do not contradict the workload's.
+	//  4. Its root is named after the cluster.
+	//  5. Its root itself has the name of the environment, or its deployment starts in a directory of that name.
+	//  6. It is assumed, and its environment is a word of the namespace, as prod is of shop-prod.
 	for _, fits := range []func(*gitops.Object) bool{
 		func(o *gitops.Object) bool { return o.Namespace != "" },
 		func(o *gitops.Object) bool { return o.Release == nil || hasNameOfRenderedRelease(o, found) },
@@ -69,11 +83,11 @@ func (m *matcher) environmentOf(e Entry) string {
 	return e.GetWorkload().GetCluster()
 }
 
-// isOutranked reports whether a candidate that does not count as deployed loses to one that does, whatever their directories are called.
+// isOutranked reports whether a candidate should be dropped because its root does not count as deployed, whatever its directory is called.
 //
-// If the user has named the roots with --root, it loses for every service in the selected namespaces. Otherwise the candidate may be
-// deployed after all: another repository may deploy production, and this one only the test environment. So it then loses only if it is an
-// overlay of a deployed candidate, and has amounts that the service has never had.
+// With --root, the user has said what is deployed, so the candidate is dropped for every service in the namespaces that are exported.
+// Without that flag, the candidate may be deployed after all: another repository may deploy production, and this one only the test
+// environment. It is then dropped only if it is an overlay of a deployed candidate, and has amounts that the service has never had.
 func (m *matcher) isOutranked(e Entry, c match, found []match) bool {
 	root := c.object.Root
 	if root.IsReached {
@@ -104,9 +118,11 @@ func (m *matcher) deploymentRank(e Entry, o *gitops.Object) int {
 	}
 }
 
-// joinCopies merges the chosen matches into one, if they are meant to have the same size. That is so if they are one deployment that is
-// listed several times, or are all in the environment that the user has named. The first match then lists the other objects as its copies,
-// together with any further listings of it among all candidates. Otherwise joinCopies returns the matches unchanged.
+// joinCopies merges the chosen matches into one, if they are all meant to have the same size (see areCopies). The first match then has the
+// other objects as its copies. Otherwise joinCopies returns the matches unchanged.
+//
+// One Application of Argo CD may be listed in two places of the repository, so that its objects are rendered twice (IsListedWith). Such a
+// second listing becomes a copy even if it is only among all candidates, and not among the chosen ones.
 func (m *matcher) joinCopies(chosen, all []match) []match {
 	if len(chosen) == 0 {
 		return nil

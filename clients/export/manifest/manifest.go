@@ -61,8 +61,14 @@ func Print(out io.Writer, documents []Document) error {
 // Entry is the size that a service, which is one container of one workload, should have in its manifest. The embedded recommendation of
 // Tidemark's server has the current size and the reasons.
 //
-// A size in Git stays for days. So Requests, Limits and the embedded recommendation leave out what holds only for a while: CPU that is
-// added temporarily for a peak, and pins with an end. A pin is a size that a person has fixed by hand.
+// An entry has three sizes. For example, a service has 4 CPUs and needs 1, and its policy allows only half of the CPU to go in one change:
+//
+//   - GetCurrent is the size in the cluster, 4 CPUs. Unchanged returns an entry with that size.
+//   - GetRecommended is the size that the service should have in the end, 1 CPU.
+//   - Requests and Limits are the size to export now, 2 CPUs. The policy's field max_change sets that bound.
+//
+// A size in Git stays for days. So the sizes leave out what holds only for a while: CPU that is added temporarily for a peak, and pins with
+// an end. A pin is a size that a person has fixed by hand.
 type Entry struct {
 	*tidemarkv1.Recommendation
 	Requests size.Size
@@ -72,7 +78,7 @@ type Entry struct {
 	// moment. The causes of a change refer to this one.
 	published *tidemarkv1.Recommendation
 
-	writtenLimits size.Limits // the limits that an edit replaces in a file, which may differ from those in the cluster
+	writtenLimits size.Limits // the limits that the file has before the edit, which may differ from those in the cluster
 	mainContainer string      // the main container of its pod; empty if that is unknown or is an init container
 
 	// A setting is an option of the program in the container that needs a certain amount of memory, such as -Xmx of a JVM.
@@ -137,6 +143,7 @@ func (e Entry) Change() float64 {
 	current, whole := model.SizeFromAPI(e.GetCurrent()), e.Requests
 	for _, r := range size.Resources {
 		if whole.Get(r) != current.Get(r) {
+			// This resource changes, so count the whole distance to its recommended amount.
 			whole.Set(r, model.SizeFromAPI(e.GetRecommended()).Get(r))
 		}
 	}
@@ -145,12 +152,12 @@ func (e Entry) Change() float64 {
 		model.LargestChange(amounts(model.LimitsFromAPI(e.GetCurrentLimits())), amounts(e.Limits)))
 }
 
-// mayDifferFromManifest reports whether the pods may have another size than their manifest, because Tidemark's agent may have resized them
-// in place. An export with --all, which also writes the sizes that need no change, has to name such a service if it cannot write its size.
-// The pods could lose that size with the next rollout.
+// mayDifferFromManifest reports whether Tidemark's agent may have resized the pods in place, so that they differ from their manifest. The
+// pods could lose that size with the next rollout. So if an export with --all cannot write such a size, it has to name the service. (That
+// flag also writes the sizes that need no change in the cluster.)
 //
-// Nearly every pod of a service mesh has an injected container, and naming them all would be noise. So an injected container counts only if
-// it is known to have been changed.
+// The result is true for every container, except for an injected one without a known change. Nearly every pod of a service mesh has an
+// injected container, and naming them all would be noise.
 func (e Entry) mayDifferFromManifest() bool {
 	return !e.isSidecar() || !kube.IsInjected(e.GetWorkload().GetContainer()) || e.GetLastChange() != nil
 }

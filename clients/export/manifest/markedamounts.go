@@ -15,9 +15,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A marker is a comment such as "# tidemark: shop/cart", by which the owner says where the size of a service is written. It usually marks a
-// block with requests and limits. But some charts have a layout of their own, such as memoryRequest: 4Gi. Each amount then gets a marker of
-// its own, and this file edits such amounts.
+// A marker is a comment by which the owner says where the size of a service is written. It usually marks a block with requests and limits.
+// But some charts have a layout of their own. Each amount then gets a marker of its own, and this file edits such amounts:
+//
+//	memoryRequest: 4Gi # tidemark: shop/cart
+//	cores: 2           # tidemark: shop/cart requests.cpu limits.cpu
+//
+// The key of the first line tells which amount it is. The second marker has to name its amounts, and says that one value sets both.
 //
 // An amount is one request or limit, and a service is one container of a workload. amountPaths lists the four amounts in this order:
 // requests.cpu, requests.memory, limits.cpu, limits.memory.
@@ -67,9 +71,11 @@ func lacksUnit(text string, r size.Resource, present int64) bool {
 
 // editSetForAmounts returns the edits that give the marked amounts of a service the size in e, or the obstacle that prevents it.
 //
-// It first builds an ordinary block from the marked values, so that newUpdate can decide which amounts to write, as it does for any other
-// block. It then turns each such write into an edit of the marked value. An amount without a marker cannot be edited, and is assumed to
-// stay as it is in the cluster. If it should have changed, the reviewer gets a caution.
+//  1. It builds an ordinary block with all four amounts. A marked amount gets its value from the file. An amount without a marker cannot be
+//     edited, so it gets its value from the cluster, and its change is removed from e.
+//  2. newUpdate compares that block with e, and returns the values to write, as it does for any other block.
+//  3. Each of those writes becomes an edit of the marked value.
+//  4. If step 1 has removed a change, the reviewer gets a caution. If no edit is left either, the result is an obstacle.
 func editSetForAmounts(marked []marker, e Entry, options updateOptions) (editSet, *obstacle) {
 	block := map[string]any{"requests": map[string]any{}, "limits": map[string]any{}} // as if the amounts had the usual layout
 	// Below, e loses the changes of unmarked amounts, and wanted keeps them.
@@ -81,6 +87,7 @@ func editSetForAmounts(marked []marker, e Entry, options updateOptions) (editSet
 		}
 	}
 	for i, amount := range amountPaths {
+		// r alternates between CPU and memory. present reads the amount in the cluster, and setNew sets the amount to export.
 		r, present, setNew := size.Resource(i%2), current.Requests.Get, e.Requests.Set
 		if amount[0] == "limits" {
 			present, setNew = current.Limits.Get, e.Limits.Set

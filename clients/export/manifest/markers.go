@@ -16,12 +16,21 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// This file finds and follows markers. A marker is a comment such as "# tidemark: shop/cart" in a YAML file, by which the owner says where
-// the size of a service is written. It stands on or above a block (a map with requests and limits) or a single amount. The export edits a
-// marked place even if it could not have found or proven that place by itself.
+// This file finds and follows markers. A marker is a comment in a YAML file, by which the owner says where the size of a service (one
+// container of a workload) is written. The export edits a marked place even if it could not have found or proven that place by itself. A
+// marker marks either a "block", which is a map with requests and limits, or a single request or limit, an "amount":
 //
-// A service is one container of a workload, an amount is one request or limit, and a source is a parsed file. An obstacle tells the user
-// why a size is not written.
+//	resources: # tidemark: shop/cart
+//	  requests: {cpu: 2}
+//	memoryRequest: 4Gi # tidemark: shop/search
+//
+// The work has three steps:
+//
+//  1. findMarkers reads all files that may be written to. In each file (a source), addBlocks lists what could be marked on each line, and
+//     source.markers attaches each comment to one of those.
+//  2. markers.of returns the markers of one service. If they are misplaced or in conflict, it returns an obstacle, which tells the user why
+//     the size is not written.
+//  3. marker.editSetFor returns the edits of a marked block. Single amounts are edited in markedamounts.go.
 
 // marker is one such comment, and the block or the amount that it marks.
 type marker struct {
@@ -189,6 +198,7 @@ func (m marker) at(candidates []marker) marker {
 	}
 	found := candidates[0]
 	found.service = m.service
+	// A block needs nothing more. For a single amount, find out below which request or limit it is.
 	if found.mapping == nil {
 		return found
 	}

@@ -13,14 +13,22 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file finds the manifest of each service among the objects that a repository deploys (its "rendering"). For the container web of the
-// Deployment shop/web, that may be the Deployment itself, an operator's custom resource, or the values of a Helm release whose chart is not
-// in the repository. A service gets a match only if there is a single candidate, and no other service seems to use the same block. A
-// "block" is the map with the requests and limits.
+// This file finds the manifest of each service among the objects that a repository deploys (its "rendering"). A service is one container of
+// a workload, and an Entry is its new size. The result is a match: an object, and the "block" in it, which is the map with the service's
+// requests and limits (its "amounts"). Begin with matchAll, which takes these steps for each service:
 //
-// A service is one container of a workload, and an Entry is the size to export for it. Its "amounts" are its requests and limits. The Root
-// of an object is the deployment of a directory or a file that has produced it. An object IsIncluded if it is from a Kustomize base, and is
-// probably not deployed as it is there. An obstacle tells the user why a size is not written.
+//  1. candidates lists what may be the manifest. For the container web of the Deployment shop/web, that may be the Deployment itself, an
+//     operator's custom resource, or the values of a Helm release whose chart is not in the repository.
+//  2. choose narrows those down by the environment, by the directory that the user has passed to --write, and by their amounts.
+//  3. checkMatch accepts the result if a single candidate is left, and no other service seems to use the same block. Otherwise it returns
+//     an obstacle, which tells the user why the size is not written.
+//
+// The Root of an object is the deployment of a directory or a file that has produced it. These fields tell the sorts of objects apart:
+//
+//   - Release is set if the object stands for a Helm release. Its Tree is then the values.
+//   - MadeBy is the release whose chart has rendered the object.
+//   - Patch is set if the object stands for a patch of objects that come from a chart or from another repository.
+//   - IsIncluded says that the object is from a Kustomize base, and is probably not deployed as it is there.
 
 // match is a rendered object that may be the workload of a service, and the block in it that has the size.
 type match struct {
@@ -231,8 +239,9 @@ type matching struct {
 	candidates map[string][]match   // by service
 	matches    map[string]match     // for the services whose block has been found
 	obstacles  map[string]*obstacle // for the other services
-	// claimed has the services that are deployed from each object. That matters for an object of a base, which other kustomizations
-	// include: it counts as deployed only if a service runs from it.
+	// claimed has the services that are deployed from each object, and addClaim adds to it. That matters for an object of a base, which
+	// other kustomizations include: it counts as deployed only if a service runs from it. Unlike the claims in matchAll, which find shared
+	// blocks, this is about whole objects.
 	claimed map[gitops.ID][]string
 }
 
@@ -250,7 +259,7 @@ func (m matching) addClaim(o *gitops.Object, e Entry) {
 	}
 }
 
-// claim is a block that a service may have its size from.
+// claim identifies a block. A service "claims" a block if it seems to get its size from there.
 type claim struct {
 	object gitops.ID
 	block  string
@@ -262,6 +271,9 @@ type claim struct {
 //  1. Find the candidates of the chosen services.
 //  2. For each block in those objects, collect the services of the fleet that seem to be deployed from it. These are the claims.
 //  3. Accept the match of a chosen service if it is the only candidate, and no other service claims its block.
+//
+// For example, the workloads shop-web and shop-worker may both fit the only block in the values of the release shop. Both then claim that
+// block, and it is not edited, even if only shop-web is chosen.
 func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 	result := matching{matches: map[string]match{}, obstacles: map[string]*obstacle{}, claimed: map[gitops.ID][]string{}}
 	// narrowed has the candidates of each chosen service, and wanted has the objects of those candidates. wanted maps a copy (the same
@@ -285,9 +297,11 @@ func (m *matcher) matchAll(fleet, chosen []Entry) matching {
 			if !slices.ContainsFunc(found, func(c match) bool { return wanted[c.object] != nil || c.object.IsIncluded }) {
 				continue // It can neither share a block with a chosen service, nor show that a base is deployed.
 			}
+			// Narrow as choose does, but without the directory of --write.
 			found = m.narrowByAmounts(e, m.narrow(e, found))
 		}
 		for _, c := range found {
+			// A service runs directly from this base, so the base counts as deployed.
 			if c.object.IsIncluded && m.isEvident(e, c) {
 				result.addClaim(c.object, e)
 			}

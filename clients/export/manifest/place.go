@@ -18,14 +18,22 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file runs the steps that find the edits for `tidemark export --write`; doc.go lists them. A "round" runs all steps on one rendering
-// of the repository, which is the set of objects that it deploys. A "block" is a YAML map with requests and limits, and a "marker" is a
-// comment by which the owner says which block belongs to a service.
+// This file finds the edits for `tidemark export --write`, which writes new sizes into the manifests of a Git repository. An Entry is the
+// new size of a service, which is one container of a workload. Its "amounts" are its requests and limits, and its "block" is the YAML map
+// that has them.
 //
-// A service is one container of a workload, and an Entry is the size to export for it. Its "amounts" are its requests and limits. A match
-// is the rendered object and the block that were found for a service. An edit set is one way to edit the files so that this block gets the
-// size. An obstacle tells the user why a size is not written. A "setting" is an option such as -Xmx of a JVM, which may need more memory
-// than is recommended.
+// Place renders the repository, which gives the objects that it deploys. A "round" (round.run) then takes these steps:
+//
+//  1. Find the markers, which are comments by which the owner says which block belongs to a service (findMarkers).
+//  2. For each service without a marker, find its "match": its rendered object and its block (matchAll).
+//  3. Find out in which line of which file each rendered amount is written (newEditFinder).
+//  4. Edit the marked blocks (placeMarked).
+//  5. For each match, list the "edit sets": the alternative ways to edit the files so that the block gets the size (findEditSets).
+//  6. Render again with those edits. For each service, keep the first edit set that has its effect and changes nothing else (prove).
+//
+// Steps 4 and 5 first call withSetting. It keeps the memory that a "setting" needs, which is an option such as -Xmx of a JVM. A service
+// whose size cannot be written is left out with an obstacle, which tells the user why. If the edits of a round may have removed that
+// obstacle, the service gets another round.
 
 // Placer puts sizes into the files of a repository.
 type Placer struct {
@@ -41,7 +49,12 @@ type Placer struct {
 	PastSizes func(ctx context.Context, service string) []kube.Resources
 }
 
-// Placement is what Place has found. Each chosen service is changed, left out, kept or unchanged.
+// Placement is what Place has found. A service may end up in one of these fields:
+//
+//   - Changed, if its files are edited.
+//   - LeftOut, if its files need an edit that cannot be made.
+//   - Kept, if it gets no edit and that is no failure, but the user should know why. The report lists it together with LeftOut.
+//   - Unchanged, if its files have the new size already.
 type Placement struct {
 	Changed []Change  // sorted with the largest changes first, as LeftOut and Kept are
 	LeftOut []LeftOut // should change, but cannot
@@ -209,9 +222,13 @@ func (r *round) run(ctx context.Context, fleet, chosen []Entry) (outcome, error)
 	return result, nil
 }
 
-// mayBeFreed reports whether another round may succeed for a match that was left out. That is so if one line of a file (a site) gave an
-// amount both to the match and to other places (its destinations), and this round has given all those others a value of their own. after
-// has the objects as they are rendered with the edits of this round.
+// mayBeFreed reports whether another round may succeed for a match that was left out because it shares a line of a file. For example,
+// staging and production share "cpu: 2" in a base. If this round has given production a value of its own, the line now serves only staging,
+// and may be edited for it.
+//
+// A site is such a line, and its destinations are the places in rendered objects that get its amount. The result is true if a site of the
+// match has other deployed destinations, and this round has changed them all. after has the objects as they are rendered with this round's
+// edits.
 func (f *editFinder) mayBeFreed(c match, after map[gitops.ID]*gitops.Object) bool {
 	hasChanged := func(dest destination) bool {
 		now := after[dest.object.ID()]
@@ -292,6 +309,7 @@ func (r *round) findEditSets(finder *editFinder, matching matching, e Entry) can
 	settings := r.evidenceIn(c.object, c.block)
 	sized := r.withSetting(e, settings)
 	u, sets, why := finder.editSetsFor(sized, c, r.optionsFor(sized, settings))
+	// Drop the edit sets that the deployer may not apply, or whose rendering disagrees with the cluster.
 	if len(sets) > 0 {
 		var doubt *obstacle
 		sets, doubt = r.withoutDoubtful(e, c, sets)
@@ -308,8 +326,8 @@ func (r *round) findEditSets(finder *editFinder, matching matching, e Entry) can
 	}
 	switch {
 	case len(sets) > 0:
-	// An edit is needed but impossible. Under AllAmounts, that may be so although the size in the cluster should not change, and leaveOut
-	// would not count such a service as left out.
+	// An edit is needed (u is set) but impossible. This case bypasses leaveOut, which goes by whether the size in the cluster should
+	// change. With AllAmounts, a file may need an edit even if that size stays.
 	case why != nil && u != nil:
 		r.leftOut = append(r.leftOut, LeftOut{e, why})
 	case why != nil:
@@ -329,6 +347,7 @@ func (r *round) placeMarked(finder *editFinder, e Entry) []edit {
 		return nil
 	}
 	m := marked[0]
+	// destinations are the rendered blocks that get the marked amounts. hasSites is false if the marked place has no amount yet.
 	destinations, hasSites := finder.destinationsOf(marked)
 	settings := evidence{tree: gitops.TreeOf(m.document), block: m.block}
 	sized := r.withSetting(e, settings)
@@ -341,7 +360,7 @@ func (r *round) placeMarked(finder *editFinder, e Entry) []edit {
 		names, objects = append(names, "the "+dest.object.String()), append(objects, dest.object)
 	}
 	var set editSet
-	if m.mapping != nil {
+	if m.mapping != nil { // The markers are on single amounts, and not on a block.
 		set, why = editSetForAmounts(marked, sized, r.optionsFor(sized, settings))
 	} else {
 		set, why = m.editSetFor(sized, r.optionsFor(sized, settings))

@@ -18,7 +18,14 @@ import (
 // gets the intended requests and limits, and nothing else that is deployed changes (a "side effect").
 //
 // A service is one container of a workload. An edit set is one way to edit the files for it, and its "writes" are the values that its
-// rendered object should have afterwards. An obstacle tells the user why a size is not written.
+// rendered object should have afterwards. A service may have several edit sets, such as one that edits a patch and one that edits Helm
+// values. prove tries them in order. In each pass, findFailures looks for these failures, and stops at the first kind that it finds:
+//
+//  1. The edits of two services conflict in a file (findUnwritable).
+//  2. An object does not get its writes (hasEffect).
+//  3. There are side effects (findSideEffects). attributeSideEffects then finds out which edit sets have caused them.
+//
+// If all edit sets of a service fail, it gets an obstacle, which tells the user why its size is not written.
 
 // prover renders the repository with edits, and compares all deployed objects with those from before.
 type prover struct {
@@ -39,9 +46,9 @@ type candidate struct {
 func (c *candidate) failedBy(description string) {
 	failed := c.editSets[0]
 	c.editSets = c.editSets[1:]
-	// Some edit sets are only a fallback, because the requests and limits cannot be edited where they are written: those that add them
-	// elsewhere (moved), and those that set a Helm value which the chart turns out not to read. The original reason helps the user more
-	// than the failure of the fallback does.
+	// Keep the earlier reason in c.why if the failed edit set was only a fallback, because that reason helps the user more. A fallback is
+	// tried when the requests and limits cannot be edited where they are written. It either adds them elsewhere (moved), or sets a Helm
+	// value that the chart has now turned out not to read (isUnusedValue).
 	isUnusedValue := failed.object.MadeBy != nil && description == "" && c.why != nil
 	if failed.moved != "" || isUnusedValue {
 		return
@@ -98,9 +105,11 @@ func (p *prover) findFailures(ctx context.Context, sets []editSet) (result outco
 	}
 	failures = map[int]string{}
 	for i, set := range sets {
-		// While there are side effects, a missing effect may be the fault of another edit set, so it does not count yet. The exception is a
-		// trial, which is a guessed block of Helm values. If that leaves its own object unchanged, it is probably another container's
-		// block.
+		// An edit set without its effect fails only if the rendering has no side effects. Otherwise another edit set may be at fault, and a
+		// later pass decides.
+		//
+		// A trial is the exception. It fills a block of Helm values that was only guessed to be this container's. If the container's
+		// requests and limits do not change at all, the guess was probably wrong, so it fails at once.
 		isWrongTrial := set.isTrial && result.after[set.object.ID()] != nil && !set.hasChanged(result.after)
 		if isWrongTrial || (len(result.sideEffects) == 0 && !set.hasEffect(result.after)) {
 			failures[i] = ""

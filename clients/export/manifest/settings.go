@@ -25,9 +25,14 @@ import (
 // This file keeps an export from lowering memory below what a setting of the engine needs. The engine is the program in the container: a
 // JVM with -Xmx4g needs 4 GiB and some overhead, however little it has used so far.
 //
-// The server may not know of the setting. Prometheus does not show a heap or a buffer pool unless the engine has an exporter, and the
-// repository may have a new setting that is not deployed yet. So the manifest is searched in the same way as the Kubernetes source searches
-// a pod. What a setting needs is a "floor": the exported memory stays above it.
+// Tidemark's server may not know of the setting. Prometheus does not show a heap or a buffer pool unless the engine has an exporter, and
+// the repository may have a new setting that is not deployed yet. So withSetting examines the manifest before memory is lowered:
+//
+//  1. engineOf recognizes the engine, in the same way as Tidemark does in a running pod.
+//  2. settingFloor computes the "floor": the least request and limit that the setting needs.
+//  3. withFloor raises the exported memory to that floor, but never above the present memory.
+//
+// For example, a container has 8 GiB, 2 GiB are recommended, and its setting needs 5 GiB with overhead. The export then writes 5 GiB.
 //
 // An Entry is the size to export for one container, and a "block" is the map with that container's requests and limits. A source is a part
 // of Tidemark that reports workloads and their usage to the server.
@@ -69,18 +74,25 @@ func (p *Placer) withSetting(e Entry, in evidence) Entry {
 	}
 	floor, why := settingFloor(e, in, spec, now, wanted)
 	e.isSettingUnknown = floor == (sizing.Amount{}) && why != ""
-	// An unknown setting may need all the memory that there is now. Lowering only the request is still safe, because the engine can use
-	// memory up to the limit, unless the operator refuses a request below the setting.
+	// An unknown setting may need all the memory that there is now, so the limit must not fall. Lowering only the request is safe, because
+	// the engine can still use memory up to the limit. But some operators refuse a request below the setting, and SettingsInRequest lists
+	// the containers for which they do.
 	if e.isSettingUnknown && (wanted.Limit < now.Limit || slices.Contains(kind.SettingsInRequest(), e.GetWorkload().GetContainer())) {
 		floor = now
 	}
 	return e.withFloor(floor, now, why)
 }
 
-// settingFloor returns the least request and limit that a setting needs, and why. If it returns a reason but no floor, there seems to be a
-// setting whose value is unknown.
+// settingFloor returns the least request and limit that a setting needs, and why. now is the present memory, and wanted is the memory to
+// export. The first of these cases decides:
+//
+//  1. The setting is a fixed amount, such as -Xmx4g. The floor is that amount with the engine's overhead.
+//  2. The server knows of the engine, or a person has stated the setting. There is no floor.
+//  3. The setting is a share of the limit, such as -XX:MaxRAMPercentage=75. That share of the new limit has to cover the memory in use.
+//  4. The setting is known, but gives no amount. There is no floor.
+//  5. There seems to be a setting, but its value is unknown. Only this case returns a reason without a floor.
 func settingFloor(e Entry, in evidence, spec *engines.Spec, now, wanted sizing.Amount) (floor sizing.Amount, why string) {
-	// A setting is either a fixed amount, such as -Xmx4g, or follows the limit, such as -XX:MaxRAMPercentage=75.
+	// s.Bytes is the value of the setting at the present limit, or 0 if there is none. s.FloorBytes includes the overhead.
 	s := spec.Setting(now.Limit)
 	if s.Bytes > 0 && s.Mode != recommender.SettingFollows {
 		need := max(s.Bytes, s.FloorBytes)
@@ -198,6 +210,9 @@ func (e Entry) withFloor(floor, now sizing.Amount, why string) Entry {
 
 // engineOf returns the engine that is configured around a block, or nil. kind describes the tree if that is an operator's resource, and is
 // nil otherwise.
+//
+// Engines are recognized from a pod spec, so engineOf builds one. It decodes the real one if the block is in a pod spec. It then adds the
+// other configuration as if it were environment variables: the container's Secrets, the values around the block, or the operator's fields.
 func (p *Placer) engineOf(e Entry, in evidence, kind *operator.Kind) *engines.Spec {
 	known := p.Engines
 	if known == nil {

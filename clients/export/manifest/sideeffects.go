@@ -14,9 +14,11 @@ import (
 // out which edit set has caused that side effect.
 //
 // It renders the repository a few more times, each time with a subset of the edit sets. An edit set is cleared of a side effect if it was
-// part of a rendering without that side effect. The edit sets are numbered, and each bit of the numbers gives two subsets: the edit sets
-// with that bit, and those without it. So 14 renderings are enough for 100 edit sets. They clear all but the cause of each side effect,
-// however many side effects there are.
+// part of a rendering without that side effect. For example, the edit sets 0 to 3 are rendered as {0, 2}, {1, 3}, {0, 1} and {2, 3}. If a
+// side effect shows only with {0, 2} and {2, 3}, the other two renderings clear 0, 1 and 3. So 2 is the cause.
+//
+// These subsets come from the bits of the numbers. Each bit gives two: the edit sets without that bit, and those with it. So 14 renderings
+// are enough for 100 edit sets, however many side effects there are. Up to eight edit sets are in fact rendered one by one; see tryParts.
 
 // sideEffect is a change of a rendered object that no edit set intends.
 type sideEffect struct {
@@ -48,15 +50,21 @@ type subsetResult struct {
 // attributeSideEffects returns the edit sets that cause side effects: a description of what each does wrong, by its index. It returns at
 // least one.
 //
-// It chooses the suspects, renders subsets of them, and then blames for each side effect the suspects that no subset has cleared.
+// A root is one deployment of a directory, such as overlays/prod. It is "affected" if one of its objects has a side effect. The steps are:
+//
+//  1. Render with only the edit sets of the roots that are not affected.
+//  2. Choose the suspects. Normally that rendering has no side effect, and each affected root has a group of suspects: its own edit sets.
+//     Otherwise the cause is elsewhere (isFromElsewhere), and all edit sets form one group.
+//  3. Render subsets of each group (tryParts).
+//  4. For each side effect, blame the suspects that no rendering has cleared (findCauses).
 func (p *prover) attributeSideEffects(ctx context.Context, sets []editSet, sideEffects map[sideEffectKey]sideEffect) (map[int]string, error) {
 	search := &sideEffectSearch{prover: p, editSets: sets, sideEffects: sideEffects}
 	isAffected, inRoot := map[string]bool{}, map[string][]int{} // the roots with side effects, and the edit sets in each of those
 	for key := range sideEffects {
 		isAffected[key.object.Root()] = true
 	}
-	// Most side effects come from an edit set for the same root, which is the same deployment of a directory. If all do, each root can
-	// number its edit sets by itself, which takes fewer renderings. An edit set that is alone in its root needs no rendering at all.
+	// Most side effects come from an edit set for the same root. A group for each root takes fewer renderings, because the groups are
+	// searched at the same time. An edit set that is alone in its group needs no further rendering.
 	var all []int
 	for i, set := range sets {
 		all = append(all, i)

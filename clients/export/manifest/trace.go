@@ -17,10 +17,17 @@ import (
 
 // This file finds out where in the repository each request or limit (an "amount") of a rendered object is written.
 //
-// Patches, components, replacements and layers of Helm values can all override an amount, and nothing here interprets them. Instead, the
-// repository is rendered once more, with two changes. Each amount is replaced by a unique number, its "token". Each YAML document gets a
-// unique key, its "tag". If a Deployment then requests 1900000007 of memory, the request comes from the amount that got this token.
-// Likewise, the tags show which documents make up an object, and both show what else an edit would reach.
+// Patches, components, replacements and layers of Helm values can all override an amount, and nothing here interprets them. Instead,
+// newTrace renders the repository once more, from copies of the files with two changes:
+//
+//   - Each amount is replaced by a unique number, its "token" (copyValue). The place of that amount in its file is a site.
+//   - Each YAML document gets a unique key, its "tag" (trace.tag). This is not the YAML tag in Node.Tag.
+//
+// addDestinations then searches the rendered objects for tokens and tags. Each place at which it finds one is a destination.
+//
+// For example, "memory: 1Gi" in a base becomes "memory: 1900000007". If the rendered Deployments of staging and production both request
+// 1900000007, that site has two destinations, and an edit of it would change both. Likewise, the tags in a rendered object show which
+// documents it is made of. An amount that the object lacks can be added to one of those.
 
 // firstToken is the number that stands for the first amount. It fits a count of replicas, and no real amount is near it.
 const firstToken = 1_900_000_000
@@ -258,6 +265,7 @@ func (c *copier) copy(n *yaml.Node, key string, parent *yaml.Node) *yaml.Node {
 	if n.Tag == "!!merge" { // The encoder would write the tag, and not all readers take that.
 		copied.Tag = ""
 	}
+	// If the node is a string with YAML in it, such as an inline patch, put tokens and tags into that YAML too.
 	if inner, isChanged := c.copyDocuments(c.source, c.source.documentsIn(n, c.depth), key, c.depth+1); isChanged {
 		if text, err := gitops.Encode(inner); err == nil {
 			copied.Value, copied.Style = text, yaml.LiteralStyle
@@ -273,6 +281,7 @@ func (c *copier) copy(n *yaml.Node, key string, parent *yaml.Node) *yaml.Node {
 			copied.Content = append(copied.Content, c.copyValue(n, i, key, parent))
 		}
 	}
+	// Inline Helm values become the tree of a release, so they need a tag of their own.
 	if valuesKey.MatchString(key) {
 		c.tag(c.source, n, copied, nil)
 	}
@@ -284,6 +293,7 @@ func (c *copier) copy(n *yaml.Node, key string, parent *yaml.Node) *yaml.Node {
 func (c *copier) copyValue(mapping *yaml.Node, index int, above string, parent *yaml.Node) *yaml.Node {
 	written, value := mapping.Content[index-1].Value, mapping.Content[index]
 	key := meaningOf(mapping, written)
+	// Give no token to a value that is no amount, or to an alias whose anchor has a token already.
 	if !mayBeAmount(yamledit.Get(value)) || !c.isKeyOfAmount(key, above) || c.anchors[value.Alias] {
 		if key != written {
 			return c.copy(value, key, nil) // The map is a JSON patch operation or a Helm parameter, and no part of the object.

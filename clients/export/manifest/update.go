@@ -18,9 +18,18 @@ import (
 // This file compares the size that a service should have with its block, which is the map with its requests and limits in a rendered object
 // or in a marked document. The result is a list of values to write. Which files have to be edited for that is decided in edits.go.
 //
-// A service is one container of a workload. An Entry is its new size, and Entry.Unchanged is the size that its pods have in the cluster.
-// The pods may differ from the block, because Tidemark's agent resizes them in place. An "amount" is one request or limit. Arrays of two or
-// three are indexed by size.Resource: CPU, memory, replicas.
+// A service is one container of a workload, and an "amount" is one request or limit. Three sizes take part:
+//
+//   - The Entry has the new size.
+//   - Entry.Unchanged has the size of the pods in the cluster.
+//   - The variables named written have the size in the block. It may differ from the pods', because Tidemark's agent resizes those in
+//     place.
+//
+// For CPU and for memory, changeOf finds the amounts in which the block differs from the new size, and isDue decides whether they are
+// written. Suppose that the block requests 2 CPUs and the pods have 1. A new size of 500m is written. A new size of 1 CPU is no change in
+// the cluster, so it is written only with the option allAmounts. Init containers and replicas are handled last.
+//
+// Arrays of two or three are indexed by size.Resource: CPU, memory, replicas.
 
 // update is what has to change in an object or a document, so that a service has its size.
 type update struct {
@@ -29,7 +38,7 @@ type update struct {
 	block path // the path in tree of the map with the requests and limits, which may be missing
 
 	before         size.Size // the requests that the block has
-	isBelowCluster bool      // the block has no more memory than the pods
+	isBelowCluster bool      // the memory in the block is at most that of the pods
 
 	writes   []write
 	replicas *write      // nil if they stay
@@ -82,7 +91,7 @@ func newUpdate(e Entry, tree any, block path, options updateOptions) (*update, e
 			u.notes = append(u.notes, fmt.Sprintf("has other amounts of %s in the repository than in the cluster, which stay as no change of them is due", size.Resource(r)))
 			changes[r] = sizing.Amount{}
 		}
-		if changes[r].Limit > 0 {
+		if changes[r].Limit > 0 { // Remember the old limit, so that the reviewer is warned if it falls by more than half.
 			u.entry.writtenLimits.Set(size.Resource(r), amounts.Limit)
 		}
 	}
@@ -137,6 +146,7 @@ func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) 
 	if c.Limit > 0 {
 		needsRequest = true // Kubernetes takes the limit for a missing request, which would then change with it.
 	}
+	// GetLastChange is set if Tidemark has changed the service before.
 	if written.Limit > request && e.GetLastChange() != nil {
 		// The agent may have lowered only the request. If the block has none, the next release would set it to the limit again.
 		needsRequest = true
@@ -144,6 +154,7 @@ func (u *update) changeOf(r size.Resource, written sizing.Amount, isEmpty bool) 
 	if needsRequest && request != written.Request {
 		c.Request = request
 	}
+	// The block has a limit that Tidemark has not seen in the cluster. That limit is not edited, so the new request has to fit below it.
 	hasUnreportedLimit := limit == 0 && written.Limit > 0
 	if hasUnreportedLimit && c.Request > written.Limit && e.changes(r) {
 		return c, &obstacle{
@@ -197,8 +208,9 @@ func describeWrite(w write, tree any) string {
 	return "set to " + w.value
 }
 
-// addInitContainers changes the init containers that were declared with the size of a main container. A pod reserves the request of
-// its largest init container, so the change would otherwise free nothing.
+// addInitContainers lets init containers "follow" the main container: one that has the same CPU or memory in the manifest gets the same
+// change of it. A pod reserves at least the request of its largest init container, so a scale-down would otherwise free nothing. declared
+// has the main container's amounts before the change.
 func (u *update) addInitContainers(declared kube.Resources, changes [2]sizing.Amount, needsMemory func(path) bool) {
 	if u.entry.isSidecar() || changes == [2]sizing.Amount{} {
 		return

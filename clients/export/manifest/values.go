@@ -13,12 +13,15 @@ import (
 
 // This file finds the size of a service in the values of a Helm release whose chart is not in the repository.
 //
-// Such a chart cannot be rendered, so nothing proves which block (a map with requests and limits) a container gets. The values may have
-// both server.resources and worker.resources, for example. A block counts as the service's if the workload is from that release, and if no
-// other block of the release fits as well, by its amounts or by the names of its keys.
+// Such a chart cannot be rendered, so nothing proves which block (a map with requests and limits) a container gets. The block is inferred
+// in two steps. Take the workload argocd-repo-server, and a release argocd whose values have server.resources and repoServer.resources:
 //
-// A service is one container of a workload, and its "amounts" are its requests and limits. An Entry has its new size, and Entry.Unchanged
-// its size in the cluster. A release is a gitops.Object whose Tree is its values. A match is a release with the block that was found.
+//  1. releasesOf finds the release, by the workload's labels or by its name.
+//  2. findBlock finds the block. It prefers one with the requests and limits (the "amounts") that the container has in the cluster. If both
+//     blocks have those, the type naming compares their keys with the words repo and server, and repoServer.resources wins.
+//
+// A service is one container of a workload. An Entry has its new size, and Entry.Unchanged its size in the cluster. A release is a
+// gitops.Object whose Tree is its values. A match is a release with the block that was found.
 
 // releasesOf returns the releases that may have made the workload of a service. A release that the workload's labels name wins. Otherwise
 // those win with the longest name that is a part of the workload's name.
@@ -60,8 +63,8 @@ func compareLabels(e Entry, o *gitops.Object) (isLabelled, isExcluded bool) {
 		return true, false
 	}
 	// The labels have another name. That excludes the release only if Helm has set them, because operators give these labels values of
-	// their own. Argo CD also overwrites them with the name of its Application when it deploys a kustomization, and a release inside that
-	// kustomization does not know this name.
+	// their own. There is one more exception (isRelabelled). When Argo CD deploys a kustomization, it overwrites the labels with the name
+	// of its Application. A release inside that kustomization does not know this name.
 	isRelabelled := o.Release.HelmRelease == nil && o.Root.Deployer != nil && o.Root.Kustomization != ""
 	return false, isOfHelm(e) && cmp.Or(names[0], names[1]) != "" && !isRelabelled
 }
@@ -108,7 +111,8 @@ func (m *matcher) blocksOf(o *gitops.Object) []path {
 //  2. Those with any amounts under the name of the container, such as containers.web.resources.
 //  3. If there are none so far, the empty blocks whose keys name the service.
 //
-// A single block that fits only by its amounts, under keys about something else, is in doubt if other values are named after the service.
+// If the only fitting block is under keys about something else, such as metrics.resources, its amounts may be equal by chance. c.isUnnamed
+// is then set. If the values also have a block or a part that is named after the service, both go into c.inDoubt.
 func (m *matcher) findBlock(e Entry, c *match) {
 	o, names := c.object, namingOf(e, c.object)
 	filter := func(meets func(path) bool) []path {
@@ -167,7 +171,12 @@ func lacksAny(r, others kube.Resources) bool {
 	return lacksCPU || lacksMemory
 }
 
-// naming compares the keys that lead to a block with the names of a service.
+// naming compares the keys that lead to a block with the names of a service. Its tests are these, from the weakest to the strictest. The
+// examples are for the container app of the workload argocd-repo-server, in the release argocd:
+//
+//   - hasForeignWord is false if no key is about something else. That holds for server.resources, but not for redis.resources.
+//   - explains also needs each word of the field workload among the keys, as in repoServer.resources.
+//   - isContainers also needs the container's name just above the block, as in repoServer.containers.app.resources.
 type naming struct {
 	tree      any // the values of the release
 	container string

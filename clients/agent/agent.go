@@ -81,12 +81,24 @@ type Config struct {
 	Monitor *monitor.Monitor
 }
 
-// Agent follows recommendations and applies them.
+// Agent follows recommendations and applies them. A change goes through these steps:
+//
+//  1. follow receives a recommendation from the server. If it asks for a change, updateLocked stores it in services, and queues the
+//     service.
+//  2. work takes the service from its queue when the rate limit allows. begin marks the service as busy, so it has one attempt at a time.
+//  3. apply calls the actuator, and reports the outcome to the server: applied, deferred (not complete yet), refused or failed.
+//  4. finish drops the service if the change is applied or refused for good. Otherwise it chooses the queue for the next attempt.
+//
+// For example, an actuator may resize three pods with one attempt each. The first attempt waits for the rate limit, and ends as "deferred".
+// The other two are further steps, which have no rate limit. The last one ends as "applied".
+//
+// A newer recommendation may arrive at any time. It replaces the stored one, but does not interrupt an attempt. If it arrives during a
+// successful attempt for the same target, it counts as applied too (recordApplied). Otherwise it is tried next.
 type Agent struct {
 	Config
 
-	// Each kind of change has its own rate limit, with three queues: for first attempts, for retries, and for the further steps of a change
-	// that has begun.
+	// Each kind of change has its own rate limit, and three queues. "first" is for first attempts, "retries" is for attempts after a
+	// failure or a refusal, and "steps" is for the further steps of a change that has begun.
 	changes          limitedQueues // for ordinary changes
 	rescues          limitedQueues // for services that are running out of memory
 	surges           limitedQueues // for adding temporary CPU that is needed at once
@@ -272,6 +284,7 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 	if a.controller != nil && !a.controller.Observe(name, r) {
 		r = nil
 	}
+	// The target may have been applied for an earlier revision. Then it is not applied again, but only reported for this revision.
 	report, isApplied := a.applied.observe(name, r)
 	if report != nil && !a.DryRun && a.isActing() {
 		a.reports.add(report)
@@ -294,6 +307,7 @@ func (a *Agent) updateLocked(name string, r *tidemarkv1.Recommendation) {
 		s = &service{}
 		a.services[name] = s
 	}
+	// surgeOf splits off the temporary CPU, if there is any, so that it can be applied before the rest of the target.
 	s.recommendation, s.surge, s.tried, s.isConfirmed, s.reported = r, surgeOf(r), false, false, nil
 	if sameChange(s.appliedSurge, s.surge) {
 		s.surge = nil // The temporary CPU is applied already.
@@ -335,7 +349,8 @@ func (a *Agent) confirmsChange(r *tidemarkv1.Recommendation) bool {
 	return !model.Differs(r.GetCurrent(), begun.GetTarget()) && model.SameGroupTargets(r, begun)
 }
 
-// setConfirmed records that confirmsChange holds for a service. a.updating must be held, so that its attempt cannot end meanwhile.
+// setConfirmed records that the server has seen a service with its target size, while the change is still in progress. a.updating must be
+// held, so that the attempt cannot end meanwhile.
 func (a *Agent) setConfirmed(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -421,6 +436,7 @@ func (a *Agent) next(ctx context.Context, queue queue, limiter *limiter, freeFor
 		switch {
 		case !hasToken:
 			queue.Add(name)
+		// Go ahead only if the recommendation is still valid, and the agent is neither paused nor standing by for another process.
 		case a.IsUpToDate(ctx, a.pending(name)) && a.mayChange(ctx):
 			return name, token, ctx.Err()
 		default:
@@ -454,6 +470,7 @@ func (a *Agent) apply(ctx context.Context, r, part *tidemarkv1.Recommendation, f
 	if err != nil && ctx.Err() != nil {
 		return tidemarkv1.ScalingOutcome_SCALING_OUTCOME_UNSPECIFIED // the next agent tries again
 	}
+	// Work out what to report as the new size. An actuator that returns no size has reached the target.
 	var groups map[string]*tidemarkv1.Size
 	if err == nil && a.changesGroups(part) {
 		groups = model.GroupTargets(r)
@@ -522,8 +539,10 @@ func (a *Agent) callActuator(ctx context.Context, r *tidemarkv1.Recommendation) 
 }
 
 // recordApplied is called after a successful attempt. A newer recommendation with the same target may have arrived meanwhile, and then
-// counts as applied too. recordApplied returns the newest one that counts, and the report for it. The target is remembered for as long as
-// the server asks for it. a.updating must be held.
+// counts as applied too. recordApplied returns the newest recommendation that counts, and the report for it.
+//
+// It also remembers the target in a.applied, so that later revisions do not repeat the change. That is not needed if the server has already
+// seen the new size (isConfirmed). a.updating must be held.
 func (a *Agent) recordApplied(
 	r *tidemarkv1.Recommendation, report *tidemarkv1.ReportScalingRequest,
 ) (*tidemarkv1.Recommendation, *tidemarkv1.ReportScalingRequest) {
@@ -541,8 +560,11 @@ func (a *Agent) recordApplied(
 	return newest, report
 }
 
-// finish ends an attempt, and returns the queue for the next one, or nil. final says that r needs no further attempt. needsReport is false
-// if the server has been told the same outcome already. isCurrent is false if a newer recommendation has arrived, which is tried next.
+// finish ends an attempt with r. final says that r needs no further attempt. The results are:
+//
+//   - next: the queue for the service's next attempt, or nil if there is nothing left to do.
+//   - needsReport: false if the server has been told the same outcome already.
+//   - isCurrent: false if r was replaced or withdrawn during the attempt.
 func (a *Agent) finish(
 	r *tidemarkv1.Recommendation, from queue, report *tidemarkv1.ReportScalingRequest, final bool,
 ) (next queue, needsReport, isCurrent bool) {

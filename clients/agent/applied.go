@@ -15,6 +15,16 @@ import (
 //
 // The server makes a new revision of a recommendation whenever anything in it changes, even just a reason. A revision that was computed
 // before the server stored the agent's report still asks for the change. Applying that revision could restart the service a second time.
+//
+// For example, the agent applies revision 7, which asks for 2 GiB in place of 1 GiB, and calls record. Revision 8 arrives with the same two
+// sizes. observe answers that it is applied already, and returns a report that says so for revision 8. observe forgets the target in two
+// cases:
+//
+//   - A revision asks for another change, or for none (sameChange is false).
+//   - A revision asks for the same change, although the server knew of the resize by then (isKnownTo). Somebody has gone back to 1 GiB, so
+//     the change is needed again.
+//
+// sameTarget compares only the sizes that two recommendations ask for. sameChange also compares the sizes from which they start.
 type appliedTargets struct {
 	mu       sync.Mutex
 	services map[string]appliedTarget
@@ -62,9 +72,9 @@ func (all *appliedTargets) observe(service string, r *tidemarkv1.Recommendation)
 // nevertheless, somebody has changed the service back.
 func (t appliedTarget) isKnownTo(r *tidemarkv1.Recommendation) bool {
 	const maxClockSkew = time.Minute
-	// The recommendation carries the last report that the server has stored. AsReported restores the outcome that the agent has sent, as
-	// the server shows "applied" as "deferred" while replicas are OOM-killed. A follow-up is a later report about a size that the service
-	// already has, so it too comes after the change.
+	// The recommendation carries the last report that the server has stored. Two kinds of report show that the server knows of the change.
+	// One has the outcome "applied". The other is a follow-up, which is a later report about a size that the service already has. While
+	// replicas are OOM-killed, the server shows "applied" as "deferred". AsReported undoes that.
 	stored := model.AsReported(r.GetScalingReport())
 	isAfterChange := stored.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED || stored.GetFollowUp()
 	if !isAfterChange || stored.GetRevision() < t.recommendation.GetRevision() || stored.GetReportTime() == nil {

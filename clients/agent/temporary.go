@@ -11,8 +11,14 @@ import (
 )
 
 // This file handles temporary CPU. The server recommends that for a surge, which is load that needs more CPU at once, and takes it away
-// again afterwards. The rest of a size is "lasting". If a target has both a surge and a lasting change, the agent applies the surge first,
-// under a much higher rate limit.
+// again afterwards. The rest of a size is "lasting". A recommendation that involves temporary CPU has its lasting CPU in GetLastingCpu.
+//
+// Suppose that a target adds 1 CPU for a surge, and also lowers memory. The CPU is needed now, but the memory has to wait for the rate
+// limit of ordinary changes. So the agent applies the target in two attempts:
+//
+//  1. surgeOf makes a copy of the recommendation that changes only the CPU. The agent keeps the copy in service.surge, and applies it under
+//     a much higher rate limit.
+//  2. afterSurge clears service.surge, and has the change reported as "deferred". The next attempt applies the whole target.
 
 // temporaryRate multiplies MaxChangesPerMinute to give the rate limit of surges, and the separate one for taking their CPU back. It is high
 // because load comes to many services at once, and these changes restart nothing.
@@ -62,6 +68,7 @@ func surgeOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if surge.GetTargetLimits() != nil {
 		surge.TargetLimits.MemoryBytes = r.GetCurrentLimits().GetMemoryBytes()
 	}
+	// The copy must not change the lasting CPU either.
 	if lasting := surge.GetLastingCpu(); lasting != nil {
 		lasting.Target = lasting.GetCurrent()
 	}
@@ -70,10 +77,12 @@ func surgeOf(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	return surge
 }
 
-// afterSurge is called after an attempt that has applied only the surge of a target. It returns the result to report for the whole target.
+// afterSurge is called after an attempt that has tried only the surge of a target, with the error of that attempt. It returns the result to
+// report for the whole target. There are two cases:
 //
-// If the surge has failed, or its next step follows at once, it is tried again. If it is applied, is refused or will take long, the rest of
-// the target is next, and the result is "deferred".
+//   - The surge has failed, or its next step is due within progressDelay (2 seconds). The error is returned as it is, and the surge is
+//     tried again.
+//   - The surge is applied, is refused, or has to wait longer. The result is "deferred", and the whole target is tried next.
 func (a *Agent) afterSurge(whole, surge *tidemarkv1.Recommendation, err error) error {
 	const deferred = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_DEFERRED
 	isApplied := err == nil

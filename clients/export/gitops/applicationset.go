@@ -12,14 +12,20 @@ import (
 	"strings"
 )
 
-// This file computes the Applications that an ApplicationSet of Argo CD makes, without access to Argo CD. Each generator gives sets of
-// parameters, and each set fills the template once. The result is a request to render each source of each Application.
+// This file computes the Applications that an ApplicationSet of Argo CD makes, without access to Argo CD. An ApplicationSet has a template
+// of an Application, and generators that give parameters for the template's placeholders. applicationSetRequests takes these steps:
 //
-// Where the repository does not have all that a generator needs, the result includes a Problem. A Problem lists the files that the unknown
-// Applications may use, and the export does not edit those.
+//  1. generate runs each generator. For example, a generator "git" for the directories apps/* gives two sets of parameters, with the path
+//     apps/web and the path apps/api.
+//  2. discover guesses the clusters for the generator "clusters", which only Argo CD knows. That generator gives a single set of parameters
+//     that stands for any cluster (isForAnyCluster). If the template has the path envs/{{name}}, and envs/prod exists, discover adds a set
+//     for a cluster named prod. The set for any cluster stays, and now stands for all other clusters.
+//  3. fill puts each set of parameters into the template, which gives one Application.
+//  4. requestsFor returns a request to render each source of that Application.
 //
-// The generator "clusters" is special, as only Argo CD knows its clusters. It gives one set of parameters that stands for any cluster
-// (isForAnyCluster). discover adds a set for each cluster that the paths suggest, such as prod if envs/prod fits envs/{{name}}.
+// A step may need something that the repository does not have, such as a list of pull requests. It then writes the reason into
+// expansion.unknown, and goes on. The result includes a Problem in that case. The Problem lists the files that the unknown Applications may
+// use, and the export does not edit those.
 
 // maxApplications bounds the Applications of one set.
 const maxApplications = 5000
@@ -58,6 +64,7 @@ func (r *Rendering) applicationSetRequests(set *Object) (requests []request, pro
 		}
 	}
 	paths = slices.Compact(slices.Sorted(slices.Values(paths)))
+	// A path such as apps/${env} gets its value only in the cluster, and so is a problem of its own.
 	problems = r.unresolvedProblems(set, slices.Clone(paths)...)
 	if x.unknown == "" {
 		return requests, problems
@@ -93,8 +100,9 @@ func (r *Rendering) requestsFor(set *Object, application map[string]any, values 
 		}
 		q.id += " " + q.cluster
 	}
-	// Argo CD deploys nothing to a cluster that lacks the chart's directory, or a required file of values. So drop the request that stands
-	// for all other clusters if such a path still has a placeholder: the clusters whose paths exist have requests of their own.
+	// The request for all other clusters may still have a placeholder in the chart's directory, or in a required file of values such as
+	// values-{{name}}.yaml. Drop the request then. The clusters for which that path exists have requests of their own, and Argo CD deploys
+	// nothing to the rest. A file of values counts only if it exists here for at least one cluster.
 	isUnbound := func(l layer) bool { return !l.IsOptional && placeholders.MatchString(l.File) }
 	return slices.DeleteFunc(requests, func(q request) bool {
 		if q.release == nil || !values.isForAnyCluster() {

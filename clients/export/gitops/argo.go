@@ -12,8 +12,14 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 )
 
-// This file translates an Application of Argo CD into requests to render, one for each of its sources. A source is a Helm chart, a
-// kustomization or a directory of plain manifests, and the choice among those follows Argo CD's own rules.
+// This file translates an Application of Argo CD into requests, each of which says how to render one source of the Application.
+// argoRequests follows Argo CD's own rules to choose among three kinds of source, and sets other fields of the request for each:
+//
+//   - A Helm chart sets release. chartRequestOf collects the chart's values as "layers", such as one file or the inline values.
+//   - A kustomization sets path, and settings for what the Application adds to the kustomization, such as patches.
+//   - A directory of plain manifests sets files, which manifestsIn lists.
+//
+// Objects are decoded YAML. Get, Text, Map, Items and texts return the value, string, map, list or list of strings below some keys.
 
 const argoGroup = "argoproj.io"
 
@@ -139,8 +145,9 @@ func (r *Rendering) chartRequestOf(source any, directory, application string) *c
 	for _, entry := range Items(helm, "parameters") {
 		q.Layers = append(q.Layers, layer{Parameter: Text(entry, "name"), Value: Text(entry, "value"), IsString: Text(entry, "forceString") == "true"})
 	}
-	// If the release has no values yet, addTags lets the caller find out that it can add some to this source. That is not possible beside
-	// plugin or directory, because Argo CD refuses the field helm there.
+	// The export finds out where it can write values by putting marker keys ("tags") into the YAML, and seeing which release gets them. If
+	// the release has no values yet, addTags passes on the tags of the source itself, so that the export can add the field helm to the
+	// source. That is not possible beside plugin or directory, because Argo CD refuses the field helm there.
 	if Get(source, "plugin") == nil && Get(source, "directory") == nil {
 		q.addTags(Map(source))
 	}

@@ -11,6 +11,10 @@ import (
 // A script, Terraform or another repository may install any chart. The chart that creates the first Applications of Argo CD is always
 // installed in such a way. So a chart that nothing here installs counts as a release. So does each file such as values-prod.yaml that no
 // known release uses.
+//
+// For example, take a chart with values-common.yaml, values-prod.yaml and values-test.yaml that nothing installs. assumedStarts gives it
+// three releases: prod, test, and one without the values of an environment. All three get values-common.yaml first. Rendering them shows
+// which workloads an edit of each file would change.
 
 // defaultEnvironment is the environment of the release that gets only the chart's defaults, and no file such as values-prod.yaml.
 const defaultEnvironment = "default"
@@ -66,6 +70,7 @@ func (r *Rendering) assumedStarts(directory string, files []valuesFile, reached 
 	// is assumed too. Otherwise the workload's size would be written into the example.
 	metadata, c := path.Join(directory, "Chart.yaml"), r.chartIn(directory)
 	mayBeMistaken := len(starts) > 0 && !c.makesDeployers
+	// If Chart.yaml is not reached, no known deployment installs the chart.
 	if !reached[metadata] || mayBeMistaken {
 		// The file Chart.yaml identifies the release that has no values of an environment.
 		defaults := start{file: metadata}

@@ -17,6 +17,15 @@ import (
 
 // This file lists and reads the files of a Helm chart in the repository. Helm is never given a directory, but only the files from this
 // list, so a template cannot read anything else.
+//
+// There are two steps:
+//
+//  1. chartIn lists a chart once, with a chartLister. The lister walks the chart's directory and its subcharts, and gives each file a role
+//     (classify). It also searches the text of the templates, for example for the names of files that they read through .Files.
+//  2. load reads the listed files each time that a release is rendered. It leaves out the data files that no template can read (shows).
+//
+// A subchart is a directory or an archive below charts/, or a dependency with a file:// URL. It is always listed below charts/. So if the
+// chart apps/web depends on file://../../lib/redis, then the file lib/redis/values.yaml gets the name charts/redis/values.yaml.
 
 // These limit one chart with its subcharts. Each inclusion counts, so links and dependencies cannot multiply without end.
 const (
@@ -33,8 +42,11 @@ type chart struct {
 	files     []chartFile
 	err       error // why the list is incomplete
 
-	// These say what the templates mention. readsResources is for a value whose name ends in "resources", makesDeployers for a kind of Flux
-	// or Argo CD that deploys something, and runsValues for the function tpl, which runs a value as a template.
+	// These say what the templates mention:
+	//
+	//   - readsResources: a value whose name ends in "resources".
+	//   - makesDeployers: a kind of Flux or Argo CD that deploys something, such as Application.
+	//   - runsValues: the function tpl, which runs a value as a template.
 	readsResources, makesDeployers, runsValues bool
 	filePrefixes                               []string // the beginnings of the names that they may read through .Files
 

@@ -11,6 +11,15 @@ import (
 // This file handles the generator "clusters" of an ApplicationSet. Only Argo CD knows its clusters, but the repository often suggests them.
 // If the template has the path envs/{{name}}, and the directories envs/prod and envs/test exist, then there may be clusters named prod and
 // test. The same works for a label of the cluster.
+//
+// A generator gives sets of parameters, and each set makes one Application from the template. In this example, the sets come about as
+// follows:
+//
+//  1. clusterParameters returns a single set, which has no name and is marked with the key anyCluster.
+//  2. discover passes each path of the template to bind, which finds the directories that fit. The result is three sets: prod, test, and
+//     the marked one, which now stands for all other clusters.
+//
+// The file also has the generator "merge", whose overrides may name further clusters, and dropSecondListings, which runs after rendering.
 
 // anyCluster is a key that marks a set of template parameters as standing for any number of unknown clusters, and not for a named one.
 const anyCluster = "any cluster"
@@ -133,8 +142,9 @@ func splitOff(all []parameters, override parameters, keys []string) (split []par
 	return split
 }
 
-// dropSecondListings removes duplicates of an object that several ApplicationSets deploy in the same way, from a directory that is named
-// after its cluster. Several installations of Argo CD may share a list of clusters, but each cluster has its objects only once.
+// dropSecondListings removes the duplicates of an object that several ApplicationSets deploy to the same cluster. Suppose that two
+// installations of Argo CD share a list of clusters, and both deploy envs/prod to the cluster prod. Each object is then rendered twice, but
+// exists only once. Two clusters of one name are taken to be the same only if the directory has that name too.
 //
 // A Root is one deployment of a directory, here by one Application. Roots that render the same input share their output, so the output and
 // an index into it identify an object.

@@ -12,15 +12,26 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// Rendering the repository shows what a deployer (an object of Flux or Argo CD) would make of the files, but not whether it will apply an
-// edit of them. It may be suspended, follow a tag, or ignore differences in resources. This file looks for such reasons, which it calls
-// "doubts". Each function returns a doubt as a part of a sentence, or "" if it finds none.
+// This file checks whether an edit of a file will really reach the cluster. Rendering shows what a deployer (an object of Flux or Argo CD)
+// would make of the file. But the deployer may be suspended, follow a tag, or ignore differences in requests and limits ("amounts"). Such a
+// reason is a "doubt". The functions return a doubt as a part of a sentence, or "" if they find none.
 //
-// Each object has a Root, which is the directory or chart that it was rendered from, and Root.Deployer is the object that deploys that.
-// Deployers are objects too, so they form a chain, whose first file is Root.start. root.output.files is true for the manifests and values
-// that the root itself is rendered from. "Amounts" are requests and limits.
+// Deployers form a chain. For example, the Application "all" deploys the Application "web", which deploys a Deployment from apps/web. For
+// an object o, o.Root is the directory or chart that it was rendered from, and o.Root.Deployer is the next object up the chain. Root.start
+// is the file at the top of the chain. root.output.files[name] is true for the manifests and values from which that root itself is
+// rendered.
 //
-// The file lists the fields of deployers that the rendering follows or that are harmless. Any other field with a value is a doubt.
+// Doubt is the entry point. Through doubtAbove, it climbs from the workload to the root that has the edited file. An edit in apps/web thus
+// depends only on "web", but an edit of the inline values of "web" depends on "all" too. Each link gets these checks:
+//
+//  1. objectDoubt: an annotation keeps the object from being updated, or unknown Helm values may override the edit.
+//  2. deployerDoubt: the deployer ignores differences in the amounts (ignoredBy), or has a field that is not in knownFields (unknownField).
+//     That list has the fields that are harmless or that the rendering takes into account. So suspend: true is a doubt, as is any new
+//     field.
+//  3. fluxSourceDoubt or the end of argoDoubt, only for the root with the edited file: the deployer takes its files from another repository
+//     or revision, or leaves this file out.
+//
+// If a HelmRelease gets the edit through a ConfigMap or a Secret, valuesFromDoubt climbs the chain of that object too.
 
 // knownFields has the fields whose presence is no doubt, separated by spaces. They are listed by kind, and then by the path of their map
 // below the spec.
@@ -170,12 +181,13 @@ func objectDoubt(o *Object, file string) string {
 
 // hasUnknownValuesAbove reports whether values that the repository does not have win over those of a file.
 func (r *Release) hasUnknownValuesAbove(file string) bool {
-	// mayHideInline says that the unknown defaults of a remote chart win over inline values, which is where an edit outside the files of
-	// values is. lastUnknown is the index of the last file of values that the repository lacks, or -1. That file wins over the earlier
-	// files and over the chart's defaults.
+	// An edit that is not in a file of values is in the inline values. mayHideInline says that the unknown defaults of a remote chart win
+	// over those.
 	if r.mayHideInline && !slices.Contains(r.ValuesFiles, file) {
 		return true
 	}
+	// lastUnknown is the index of the last file of values that the repository lacks, or -1. That file wins over the earlier files, and over
+	// the chart's defaults.
 	return r.lastUnknown >= 0 && (slices.Contains(r.Defaults, file) || slices.Contains(r.ValuesFiles[:r.lastUnknown], file))
 }
 

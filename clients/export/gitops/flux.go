@@ -14,12 +14,18 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// This file translates Flux's objects into requests to render. A Kustomization deploys a directory, with patches and variables. A
-// HelmRelease installs a chart, with values that may also come from ConfigMaps and Secrets.
+// This file works out what Flux's objects deploy. There are two kinds, which are handled at different times:
 //
-// Each rendered request is a Root, and a "deployer" is the object of Flux or Argo CD that asks for it. A "start" is an entry point of the
-// repository, which nothing in it deploys, and a "closure" has all objects that follow from one start. An object with IsIncluded comes from
-// a base that was rendered alone, but is probably deployed only through its overlays.
+//   - A Kustomization deploys a directory. fluxRequest turns it into a request to render that directory with the Kustomization's patches.
+//     substitute then fills in variables such as ${env} in the resulting objects.
+//   - A HelmRelease installs a chart. Its values may come from ConfigMaps and Secrets anywhere in the repository, so installHelmReleases
+//     runs after all else is rendered. It indexes those objects (holders), collects the values of each release (chartRequestOfFlux), and
+//     adds the release (installHelmRelease).
+//
+// Rendering begins at each "start", which is a file that nothing in the repository deploys, such as clusters/prod/kustomization.yaml. A
+// "closure" has all objects that follow from one start. The Root of an object is the directory or chart that it was rendered from, and
+// Root.start is its start. A "deployer" is an object of Flux or Argo CD that deploys something. An object with IsIncluded comes from a base
+// that was rendered alone, but is probably deployed only through its overlays.
 
 const (
 	fluxKustomizeGroup = "kustomize.toolkit.fluxcd.io"
@@ -153,8 +159,10 @@ func (r *Rendering) installHelmRelease(ctx context.Context, c *closure, o *Objec
 		for _, name := range (&Object{inputs: inputs}).Files() {
 			root.inputs[name] = true
 		}
+		// Render the chart, and whatever its objects deploy in turn.
 		return r.expand(ctx, c, root, o)
 	}
+	// The chart is not in the repository, so install only merges the values. The resulting object takes the place of the HelmRelease.
 	in, err := r.newReading().install(ctx, q)
 	if err != nil {
 		return err

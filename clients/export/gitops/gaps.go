@@ -12,10 +12,19 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 )
 
-// Many kustomizations have a "gap": a remote resource, a chart or a plugin whose objects cannot be rendered. Their other objects can still
-// be rendered, but Kustomize refuses a patch whose object is missing. Such a patch is therefore left out of the stage, which is the copy of
-// the kustomization that Kustomize builds (see stage.go). It becomes an Object of its own instead. That shows what the patch sets, and that
-// an edit of it reaches something.
+// This file keeps track of patches for objects that cannot be rendered. Take a kustomization with a remote base, and a patch that sets the
+// memory of the Deployment web from that base. The export downloads nothing, so the base is missing. Such a missing part is a "gap". A
+// chart or a plugin can be one too. Kustomize would refuse the patch, because it finds no Deployment web. But the patch is where the size
+// has to be edited.
+//
+// Kustomize builds a copy of the kustomization, which is called the stage. A level is one kustomization that is being copied. The patch
+// gets around the build in these steps:
+//
+//  1. The level's scope records which objects are on the stage, and whether there is a gap (addGap).
+//  2. filterPatch sees that web is not on the stage, but may be in the gap. It keeps the patch from Kustomize, and puts it into l.unstaged.
+//  3. addStandIn adds a dummy object to the stage. An overlay with namePrefix: prod- renames the dummy, as it would have renamed web.
+//  4. After the build, resolveStandIn replaces the dummy by an Object for the patch, with the name prod-web. That Object shows what the
+//     patch sets, and that an edit of it reaches something.
 
 // Patch says which objects outside the repository a patch is for.
 type Patch struct {

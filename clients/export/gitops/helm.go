@@ -16,9 +16,17 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// This file turns the description of a Helm release, from Flux, Argo CD, Helmfile or Kustomize, into objects. If the chart is in the
-// repository, its templates are rendered. Otherwise only the layers of values are merged, and the release represents the workloads that it
-// would make.
+// This file turns the description of a Helm release into objects. The description is a chartRequest, which comes from Flux, Argo CD,
+// Helmfile or Kustomize. The main function is install. Its result, an installation, always has one Object for the release itself. That
+// Object has the merged values in its Tree, and further facts in its Release. What else there is depends on the chart:
+//
+//   - The chart is in the repository. Helm renders it (runTemplates), and addResult adds the resulting Kubernetes objects.
+//   - The same, but a subchart is missing. A second Object has the values of that subchart, and represents its workloads (partFor).
+//   - The chart is elsewhere, such as in a registry. Only the values are merged (mergeLayers), and the release represents its workloads.
+//   - The chart cannot be rendered. The values are merged as well, and there is a Problem. That tells the user the cause, and keeps the
+//     export from editing files that the chart may deploy.
+//
+// The methods of reading record each file that they read, so that the release is rendered again after an edit of that file.
 
 // TagPrefix begins the name of a tag. To find out which releases get a YAML document of values, a caller adds a unique key with this prefix
 // to the top of the document, renders again, and looks for the key in the values of each release. Templates do not see tags.
@@ -90,9 +98,9 @@ type layer struct {
 	IsString         bool
 }
 
-// addTags handles a release that has a chart in the repository, but no values at all, so that no document of values could carry a tag.
-// holder is the map to which inline values could be added, such as the spec of a HelmRelease. The tags in that map become values of the
-// release, which shows the caller where it can add values.
+// addTags lets a release without any values get tags (see TagPrefix), if its chart is in the repository. Such a release has no document of
+// values that could carry a tag. So addTags takes the tags from holder, which is the map to which inline values could be added, such as the
+// spec of a HelmRelease. When those tags appear in the release's values, the caller knows that it can add values to that map.
 func (q *chartRequest) addTags(holder map[string]any) {
 	hasValues := slices.ContainsFunc(q.Layers, func(l layer) bool { return l.File != "" || l.Text != "" || l.Tree != nil })
 	if hasValues || q.Directory == "" {
@@ -256,6 +264,7 @@ func (r *reading) install(ctx context.Context, q *chartRequest) (*installation, 
 		}
 		defaults = r.defaultsOf(c)
 	}
+	// The chart is elsewhere, or could not be rendered. Merge its values without Helm.
 	values, err := r.mergeLayers(defaults, q.Layers)
 	in.releases[0].Tree = values
 	if err != nil {

@@ -12,9 +12,13 @@ import (
 	"strings"
 )
 
-// Many teams make their Applications of Argo CD with a Helm chart, from a list in its values. If that chart is not in the repository, it
-// cannot be rendered. But the list still shows which directories are deployed, and how often, so this file reads it. It also looks for
-// paths in the objects from which Flux generates others, such as a ResourceSet.
+// This file guesses what is deployed by objects that a tool generates, and that therefore cannot be rendered. There are two cases:
+//
+//   - A Helm chart from outside the repository makes Applications of Argo CD from its values, such as apps: {web: {source: {path:
+//     apps/web}}}. The values still show which directories are deployed, and how often. requestsInValues makes up an Application named web
+//     from them, and returns a request to render apps/web.
+//   - Flux generates objects from a ResourceSet or an ArtifactGenerator. generatorProblem only collects the paths that such an object
+//     names, so that the export does not edit them.
 
 // looseValues is the Kind of the Object that represents a file of Helm values which no known release uses.
 const looseValues = "file of values"

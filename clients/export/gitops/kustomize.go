@@ -19,9 +19,16 @@ import (
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
 )
 
-// This file runs Kustomize, as a library, within limits on time and memory. It builds a stage, which is a copy of a kustomization in
-// memory, without anything that Kustomize would download or run. A kustomization that fails is no error, so that the rest of the repository
-// can still be rendered. It becomes a Problem, which lists the files that it may use, and the export does not edit those.
+// This file runs Kustomize, as a library. The method kustomize takes these steps:
+//
+//  1. addRoot copies the kustomization to a "stage". That is a file system in memory, without anything that Kustomize would download or
+//     run.
+//  2. build runs Kustomize on the stage in a goroutine, and converts its output to Objects.
+//  3. await waits for that goroutine, and watches its time and memory.
+//
+// A kustomization that cannot be copied or built is no error, so that the rest of the repository can still be rendered. It becomes a
+// Problem. The Problem lists the files that the kustomization may use (withPaths), and the export does not edit those. Only a build that is
+// cancelled or exceeds a limit is an error, which ends the export.
 
 // settings are what Flux or Argo CD add to a kustomization that they deploy.
 type settings struct {
@@ -132,8 +139,9 @@ func (s *stage) build(out *output) (err error) {
 		// The objects of a Helm chart were given two extra fields before the build, with their release and its namespace.
 		o.installation = Text(o.Tree, installationKey)
 		o.Namespace = cmp.Or(o.Namespace, Text(o.Tree, releaseNamespaceKey))
-		// A stand-in is a dummy object that has collected the namespace and the name prefix for releases and patches which Kustomize was
-		// not given. It is replaced by those, and any other object is kept.
+		// Helm releases, and patches for objects that cannot be rendered, are not given to Kustomize. A dummy object (a "stand-in") is
+		// built in their place, to find out which namespace and name prefix they get. resolveStandIn puts them back, and keeps any other
+		// object.
 		objects = append(objects, s.resolveStandIn(o)...)
 	}
 	out.objects = objects

@@ -10,9 +10,18 @@ import (
 	"strings"
 )
 
-// This file has the results of rendering a repository. An Object is something that the repository deploys. Its Root says from which
-// directory or file, and by which deployer, which is an object of Flux or Argo CD. Roots form chains: an Application may deploy a directory
-// with further Applications. The first root of a chain is its "start".
+// This file has the results of rendering a repository. An Object is something that the repository deploys, and its Root says from where.
+//
+// Suppose that clusters/prod/kustomization.yaml has an Application of Argo CD, which deploys a Deployment from apps/web. The Deployment's
+// Root has the Path apps/web, and the Application as its Deployer. The Application is an Object too, and its Root is clusters/prod. That
+// root is the parent of the first, and has no Deployer. The two roots form a "chain". The file with which the chain begins, here
+// clusters/prod/kustomization.yaml, is the "start" of both.
+//
+// Three methods of Root tell whether it belongs to an environment such as prod. They look for the name in different places:
+//
+//   - StartsIn: in the root's Cluster and Environment, and in the path of its start.
+//   - IsNamedAfter: in the name of the root's own directory, and in those of its files of Helm values, such as values-prod.yaml.
+//   - IsOf: in all of these and in the whole paths, for every root of the chain.
 
 // Root is one deployment of a directory or a file. A directory that is deployed twice has two roots.
 type Root struct {
@@ -32,9 +41,12 @@ type Root struct {
 	HasPatches, HasReplacements bool
 	// NamePrefix and NameSuffix are added to names after the patches of this root.
 	NamePrefix, NameSuffix string
-	// IsReached says that the root counts as deployed. If the user has named roots with --root, it has to follow from one of those.
-	// Otherwise, if Flux or Argo CD deploys a directory of this repository, it has to belong to a chain with a deployer. Otherwise every
-	// root counts. Objects of other roots are not edited, but can prevent an edit of a file that they share.
+	// IsReached says that the root counts as deployed. Objects of other roots are not edited, but can prevent an edit of a file that they
+	// share. The first rule that applies decides:
+	//
+	//   - If the user has named paths with --root, the root has to follow from one of those.
+	//   - If Flux or Argo CD deploys any directory of this repository, the root's start has to lead to a deployer.
+	//   - Otherwise every root counts.
 	IsReached bool
 
 	id    string

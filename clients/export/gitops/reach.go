@@ -9,11 +9,16 @@ import (
 	"strings"
 )
 
-// A root is one deployment of a directory or a file. A deployer is the object of Flux or Argo CD that deploys a root, and the root's parent
-// is the root that has this deployer. A start is a root without a deployer, such as the outermost kustomization.
+// The export renders everything in a repository, since any part may share a file with another. But not all of it runs in a cluster. This
+// file answers two questions about the result:
 //
-// Every start is rendered, since any of them may share a file with another. But a repository also has overlays that nobody deploys any
-// more, and lists some Applications twice. This file decides which roots count as deployed, and which are duplicates.
+//   - Is it deployed? An old overlay may be left that nobody uses. MarkReached marks the rest, from the paths that the user has named with
+//     --root (NameRoots, markFrom), or else from what Flux or Argo CD deploy (isEntry).
+//   - Are two rendered objects really one? IsListedWith recognizes an Application that the repository lists twice.
+//
+// A Root is one rendered directory or file, and has nothing to do with the paths in Repository.Roots, which are those of --root. Suppose
+// that clusters/prod/kustomization.yaml has an Application for apps/web. The root apps/web then has that Application as its "deployer", and
+// the root clusters/prod as its "parent". The file at the top, clusters/prod/kustomization.yaml, is the "start" of both roots.
 
 const maxNamedRoots = 100
 
@@ -53,9 +58,11 @@ func (r *Repository) isNamedRoot(kustomization string) bool {
 	return slices.Contains(r.Roots, kustomization) || slices.Contains(r.Roots, path.Dir(kustomization))
 }
 
-// MarkReached sets IsReached of the roots that count as deployed. If the user has named paths with --root, those are the roots that follow
-// from these paths, and a path that leads to nothing is an error. Otherwise, if Flux or Argo CD deploys any directory of the repository,
-// they are the roots whose start leads to a deployer. Otherwise all roots count.
+// MarkReached sets IsReached of the roots that count as deployed. The first rule that applies decides:
+//
+//   - If the user has named paths with --root, the roots that follow from those paths count. A path that leads to nothing is an error.
+//   - If Flux or Argo CD deploys any directory of the repository, the roots whose start leads to a deployer count.
+//   - Otherwise all roots count.
 func (r *Rendering) MarkReached() error {
 	if len(r.repository.Roots) > 0 {
 		for _, name := range r.repository.Roots {
@@ -117,6 +124,7 @@ func (r *Rendering) markFrom(name string) (found bool) {
 // checks whether those belong to one installation of Argo CD.
 func (o *Object) IsListedWith(other *Object) bool {
 	a, b := o.Root, other.Root
+	// Roots with the same input share one output, so an equal index means the same rendered object.
 	isAlike := a.output == b.output && o.index == other.index && o.Namespace == other.Namespace
 	if a == b || !isAlike || !a.isSameApplication(b) {
 		return false

@@ -19,10 +19,18 @@ import (
 // apps/web, whose output may have further deployers. Each rendered directory, file or chart is a Root, here clusters/prod and apps/web. A
 // "closure" collects the objects of all roots that follow from one start.
 //
+// The functions call each other in this order:
+//
+//  1. followAll goes through the starts, and follow makes the closure of each.
+//  2. expand works through a queue of requests. It calls addRoot for each, and queues what the resulting objects deploy (deployedBy).
+//  3. addRoot calls render, which runs Helm or Kustomize, or reads plain files, and returns an "output". place copies the output's objects,
+//     and gives them their Root.
+//  4. followAll then adds the charts of Flux's HelmReleases, and collect joins all closures into Rendering.Objects.
+//
 // What cannot be rendered is no error, but a Problem. It lists the files that the broken part may use, and the export does not edit those.
 //
-// The outputs are cached with the files that they were made from. Rendering again with a few edited files rebuilds only the roots that read
-// those files.
+// The export tries out edits by rendering again with other content for a few files (With). To make that fast, each output is cached with
+// the files that it was made from. Only the roots that read an edited file are built again.
 
 // maxRoots bounds the roots of a repository. A few ApplicationSets that multiply could make millions.
 const maxRoots = 50_000
@@ -43,9 +51,12 @@ type Rendering struct {
 	deploysDirectories bool // Flux or Argo CD deploys a directory of the repository, even if it takes no object from there
 }
 
-// start is a root that no object of the repository deploys: a kustomization that no other includes, a file that nothing reads, or an
-// assumed release. A release is assumed for a chart, or a file such as values-prod.yaml, that nothing in the repository installs, because a
-// script probably does.
+// start is where rendering begins. It is one of these:
+//
+//   - A kustomization that no other includes, or a file that nothing reads.
+//   - An "assumed" Helm release. That is made up for a chart, or a file such as values-prod.yaml, that nothing in the repository installs,
+//     because a script probably does.
+//   - A kustomization that others do include (isIncluded). It is rendered alone as well, in case somebody applies it directly.
 type start struct {
 	file       string
 	isIncluded bool // it is a kustomization that others include, which may be deployed by itself all the same
@@ -186,7 +197,9 @@ func (r *Rendering) expand(ctx context.Context, c *closure, q request, deployer 
 	return nil
 }
 
-// addRoot adds the objects of one request to a closure, and returns them.
+// addRoot adds the objects of one request to a closure, and returns them. It adds none if the closure has the request already, if the
+// request cannot be built, or if it belongs to an assumed release that turns out not to exist. It also records what the request shows about
+// the repository: in c.reached, c.deploysItself and r.deploysDirectories.
 func (r *Rendering) addRoot(ctx context.Context, c *closure, q request, deployer *Object) ([]*Object, error) {
 	if c.seen[q.id] {
 		return nil, nil

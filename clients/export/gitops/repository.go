@@ -19,6 +19,13 @@ import (
 
 // This file opens a repository, and lists the files that may have manifests. The whole repository is read, because an overlay anywhere may
 // include a base. But only the directory or file that the user has passed to --write may be changed.
+//
+// That directory or file is Repository.writable. Four methods compare a path with it. With --write deploy, they are true for these paths:
+//
+//   - IsNamed: only deploy itself.
+//   - Contains: deploy, and everything below it.
+//   - Covers: the same, except in hidden directories such as deploy/.cache.
+//   - MayWrite: like Covers, but also not in submodules or node_modules, and not through a symbolic link. Only such files are edited.
 
 const (
 	// maxEntries bounds the files and directories that are listed.

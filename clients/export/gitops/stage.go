@@ -23,8 +23,19 @@ import (
 // system in memory, which is called the "stage". The copy has only the fields that this package knows, and every file in it has a generated
 // name, such as staged7.
 //
-// A part that cannot be copied, such as a remote resource, is a "gap". The rest is still built. The gap is recorded as a Problem, which
-// keeps the export from editing the files that the missing part may use.
+// A stage is the whole copy, and a level is one kustomization in it. addRoot begins with the outermost kustomization. add copies one level,
+// with a method for each group of fields, such as addResources. In those methods, from is the original kustomization and to is the copy.
+// add is called again for each directory that the level includes. For example, an overlay with resources: [../base, web.yaml] becomes
+// /staged1/kustomization.yaml with resources: [../staged2, staged4], if the base has one file, staged3.
+//
+// A part that cannot be copied has one of two results:
+//
+//   - If it only adds objects, as a remote resource does, it is a "gap", and the rest is still built. addGap records a Problem, which keeps
+//     the export from editing the files that the missing part may use.
+//   - If it may change other objects, as a component does, it is an error, and the kustomization is not built.
+//
+// Kustomize refuses a patch whose object is missing. So each level has a scope, which lists the objects that have been copied, and says
+// whether there are gaps. A patch whose object may be in a gap is kept out of the build, in level.unstaged.
 
 // These limit one stage. A directory counts each time that it is included, so a few levels that each include the next twice cannot grow
 // without end.
@@ -199,6 +210,7 @@ func (s *stage) add(directory string, k *types.Kustomization, inScope *scope) (s
 			return "", err
 		}
 	}
+	// The kustomizations that include this one may refer to its objects by their names with the prefix and the suffix.
 	inScope.rename(k.NamePrefix, k.NameSuffix)
 	encoded, err := kubeyaml.Marshal(staged)
 	if err != nil {

@@ -11,9 +11,17 @@ import (
 	"github.com/tidemark-project/tidemark/clients/export/yamledit"
 )
 
-// This file handles the field helmCharts of a kustomization, and the patches that Flux applies to a chart's output. Kustomize would run the
-// program helm for a chart. Instead, the chart is rendered here, and its objects are added as a plain resource to the stage, which is the
-// copy in memory that Kustomize builds. A level is one kustomization that is being copied: from is the original, and to is the copy.
+// This file handles the field helmCharts of a kustomization, and the patches that Flux applies to a chart's output.
+//
+// Kustomize would run the program helm for a chart, which the export does not allow. So Kustomize builds a copy of the kustomization in
+// memory, the "stage", in which each chart is replaced by its output:
+//
+//  1. addCharts describes the release in a chartRequest. layersOf collects its values.
+//  2. install renders the chart, if that is in the repository. The result is an "installation": the release with its objects.
+//  3. addInstallation writes those objects into a file on the stage, and lists the file under resources. Patches then apply to them as
+//     usual.
+//
+// A level is one kustomization that is being copied: from is the original, and to is the copy.
 
 // These extra fields are added to each object of a chart, so that its release and the release's namespace are still known after the build.
 const (

@@ -8,10 +8,22 @@ import (
 )
 
 // This file finds the "starts" of a repository: the kustomizations, files and charts that none of its objects deploys. Somebody applies
-// those by hand, or from another repository. Each candidate is rendered with all that it deploys, which gives its "closure". A file is
-// "reached" if a closure has read it. A candidate that is reached from another one is no start.
+// those by hand, or from another repository.
 //
-// Each object has a Root, which is the directory, file or chart that it was rendered from.
+// Only rendering shows what is a start. So each candidate is rendered with all that it deploys, which gives its "closure". The files that
+// were read for that are "reached", and are no starts. Suppose that apps/web is tried first, and becomes a start. Later clusters/prod is
+// tried, and has an Application that deploys apps/web. Its closure reaches apps/web, which is therefore dropped again (dropReachedBy).
+//
+// findStarts tries the candidates in this order:
+//
+//  1. The kustomizations that no other includes, then the files of Helmfile, then all other files that are not reached yet.
+//  2. The charts and files of Helm values that nothing installs (tryCharts).
+//  3. The kustomizations that others include, such as a base. These are the exception: they are kept although they are reached, because
+//     somebody may apply them directly too. Their objects get IsIncluded, which means "probably deployed only through an overlay".
+//
+// IsIncluded is left unset for a kustomization that looks like an environment (see sortKustomizations), or that the user has named with
+// --root. After rendering, findDeployedBases clears it for further objects. The Root of an object is the directory, file or chart that it
+// was rendered from.
 
 // search has the starts that no other one has reached so far.
 type search struct {

@@ -8,9 +8,17 @@ import (
 	"strings"
 )
 
-// This file guesses which files, such as envs/prod/web.yaml, are values that a script gives to a chart of the repository. It goes by their
-// paths and their keys. The chart is then rendered as if it had a release for each such file. That shows which environments an edit of the
-// chart's defaults would reach.
+// This file guesses which files are values that a script gives to a chart of the repository. The chart is then rendered as if it had a
+// release for each such file. That shows which environments an edit of the chart's defaults would reach.
+//
+// For the chart charts/web, findValuesFiles takes each of these for the values of the environment prod:
+//
+//  1. charts/web/values-prod.yaml, which has one of the usual paths within the chart (environmentOf).
+//  2. envs/prod/web.yaml, which has a usual path with the chart's name in it (byNameInPath).
+//  3. envs/prod.yaml, if web is the only chart that it can be for (byNeighbor).
+//  4. charts/web/prod.yaml, if the chart itself has no use for that file (isSpareFile).
+//
+// The last three are weaker signs, so the file's keys must also fit the chart (hasKeysOfChart).
 
 // valuesFile is a file that seems to have the values of a chart for an environment. chart is the chart's directory, and name the file's
 // path.

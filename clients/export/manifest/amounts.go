@@ -11,8 +11,15 @@ import (
 // has in the cluster. Equal amounts are evidence that the service is deployed from that block. For example, if the overlay for staging
 // requests 256Mi, the one for production 2Gi, and the pods have 2Gi, then the pods are probably from production.
 //
-// An Entry is a service with the size that is to be written, and e.Unchanged() is the same with its current size. A match is a candidate: a
-// rendered object, and the path of the block in it, which is nil if the block is unknown.
+// The right block need not have the size that the pods have now. So there are three tests, from the strongest sign to the weakest:
+//
+//   - hasPresentAmounts: the block has the size of the pods, or already has the recommended size.
+//   - hadAmounts: the block has a size that the pods once had, as when an agent has resized them since.
+//   - mayBeAhead: the block looks like a change that is merged, but not deployed yet. This never selects a block, but only keeps it from
+//     being ruled out.
+//
+// An Entry is a service with the recommended size, and e.Unchanged() is the same service with the size of its pods. A match is a candidate
+// for the service's manifest: a rendered object, and the path of the block in it. The path is nil if the block is unknown.
 
 // narrowByAmounts drops the candidates whose amounts have nothing in common with the service's, provided that another candidate has the
 // service's amounts.
@@ -32,8 +39,10 @@ func (m *matcher) narrowByAmounts(e Entry, found []match) []match {
 	return prefer(found, func(c match) bool { return fits(c) || m.mayBeAhead(e, c) })
 }
 
-// mayBeAhead reports whether a candidate may be the service's manifest with a change that is not deployed yet. That is so if it still has
-// the service's amounts of either CPU or memory, or if its requests are within a factor of 1.5 of the recommended ones.
+// mayBeAhead reports whether a candidate may be the service's manifest with a change that is not deployed yet. There are two signs:
+//
+//   - Either the CPU or the memory is still that of the pods.
+//   - Both requests are within a factor of 1.5 of the recommended ones, and the memory is at least 90% of the recommended memory.
 func (m *matcher) mayBeAhead(e Entry, c match) bool {
 	if c.object.Release != nil && c.object.Release.Failure != "" {
 		return true // The chart cannot be rendered, so its amounts are unknown.
@@ -76,6 +85,7 @@ func (m *matcher) hasPresentAmounts(e Entry, o *gitops.Object, block path) bool 
 		return false
 	}
 	written, _ = resourcesAt(o.Tree, block) // Restore the memory.
+	// withSetting raises the recommended memory to what the container's setting needs.
 	return hasAmountsOf(written, resourcesOf(m.withSetting(e, m.evidenceIn(o, block))))
 }
 

@@ -14,15 +14,24 @@ import (
 
 // This file decides where a size is written if the workload comes from a Helm chart.
 //
-// A chart's defaults, such as its values.yaml, serve every release of the chart, including releases that this repository does not show. So
-// an amount (a request or a limit) that a workload gets from the defaults is overridden in the values of the workload's own release.
+// Suppose that a chart's values.yaml has worker.resources.requests.memory: 1Gi, and that the release for production needs 2Gi. The chart's
+// defaults serve all its releases, including any that this repository does not show. So the export leaves values.yaml alone, and writes the
+// same key into values-prod.yaml. Other files call three functions for this:
 //
-// The "trace" shows under which keys. It puts a unique number, a "token", in place of each amount in a file, and renders the repository
-// again. The token then appears both in the workload and in the merged values of the release. The amount in the file is a "site", and each
-// place where its token arrives is a "destination".
+//   - checkDefaults says whether a file may be edited directly, or may serve other releases too.
+//   - overrides returns edits of the release's own values, under the keys from which the workload is known to get its size.
+//   - trials guesses the keys, if no edit was found that way. The caller checks each guess by rendering the chart with it.
 //
-// A "block" is a map with requests and limits. A "write" is a value that a rendered object should have at a path, an "update" has all
-// writes for one service, and an "edit" is a change of a file. An "obstacle" tells the user why an edit cannot be made, and what to do.
+// The last two choose the file with layersOf, and make the edits with editsInValues.
+//
+// The keys are known from the "trace", which has run before. It replaces each amount (a request or a limit) in the files by a unique
+// number, a "token", and renders the repository again. In the example, the line with 1Gi is a "site". Its token arrives at two
+// "destinations": in the container, and at worker.resources.requests.memory in the release's merged values. f.siteAt leads from a
+// destination back to its site.
+//
+// An "update" has all "writes" for one service. A write is a value that a rendered object should have at a path, and an "edit" is a change
+// of a file that brings it about. A "block" is a map with requests and limits. An "obstacle" tells the user why an edit cannot be made, and
+// what to do.
 
 // isRendered reports whether an object is a Helm release whose chart has been rendered.
 func isRendered(o *gitops.Object) bool { return o.Release != nil && o.Release.IsRendered }
@@ -182,8 +191,12 @@ func (f *editFinder) hasOwnValues(release *gitops.Object) bool {
 // reverse order, because Helm lets the last one win. Inline values and all others follow. Files for secrets or image tags come last, since
 // nobody looks for a size there, and a pipeline may overwrite them.
 func (f *editFinder) layersOf(release *gitops.Object) []*document {
-	// A document is ruled out if it also arrives in another release. These do not count as another: a release that this one follows from,
-	// its own missing subcharts, a copy that has to change with it (isCopy), and a base that was only rendered alone (IsIncluded).
+	// A document is ruled out if it also arrives in another release. These do not count as another release:
+	//
+	//   - A release whose chart deploys this one.
+	//   - The object that represents this release's missing subcharts.
+	//   - A copy that has to change together with this release (isCopy).
+	//   - A release in a base that was only rendered alone, and is deployed through its overlays (IsIncluded).
 	isOther := func(dest destination) bool {
 		isSame := dest.object == release || slices.Contains(release.Releases(), dest.object) || dest.object.MadeBy == release
 		if f.isCopy[dest.object] || f.isCopy[dest.object.MadeBy] {
@@ -331,9 +344,12 @@ func (f *editFinder) trials(u *update, o *gitops.Object) (choices [][]edit, why 
 	return choices, why
 }
 
-// blocksToTry returns a few blocks in the values of an object's release, those first whose keys are most like the service's names. It
-// collects each key that ends in "resources", and adds such a key to each map that may be about the service. It then drops the blocks that
-// cannot be the service's, and sorts the rest.
+// blocksToTry returns up to four blocks in the values of an object's release that may set the container's size. For the workload
+// shop-worker of the release shop, worker.resources comes before resources. There are three steps:
+//
+//  1. Collect each key that ends in "resources". Also propose a new key "resources" for each map that may be about the service.
+//  2. Drop the blocks that cannot be the service's, or that the trace has already judged.
+//  3. Sort the rest by how many words of the service's names are in their keys.
 func (f *editFinder) blocksToTry(u *update, o *gitops.Object) []path {
 	const mostTrials = 4
 	values, names := o.MadeBy.Tree, namingOf(u.entry, o.MadeBy)
@@ -359,8 +375,9 @@ func (f *editFinder) blocksToTry(u *update, o *gitops.Object) []path {
 		if slices.Contains(block.parent(1), "resources") {
 			return true
 		}
-		// A block with amounts must have those of the container. Even then it is tried only if the trace could not judge it: because it is
-		// one of several copies of a default, or because nothing was traced.
+		// A block that has amounts is tried only if they equal the container's, and the trace could not judge the block. There are two such
+		// cases. The block may be one of several copies of a default, and then has to name the service. Or the trace has found nothing for
+		// the container.
 		if written, _ := resourcesAt(values, block); hasAmounts(block.in(values)) {
 			if f.isRepeatedDefault(o.MadeBy, block) {
 				return written != present || names.hits(block, names.own) == 0

@@ -19,10 +19,14 @@ import (
 // This file stores notes. A note holds what the agent must remember about one container of a workload, above all the size that new pods
 // should get.
 //
-// A note is normally an annotation of its workload, and is written by a step, which is one decision of the agent for one container. Some
-// operators delete a StatefulSet or replace its pods when they find any change to it. Under such a strict operator, and for a workload of a
-// custom kind, the annotation is on the operator's custom resource instead. If that resource must not be annotated either, or is unknown,
-// the note is kept in memory.
+// A note is written by a step, which is one decision of the agent for one container. setNote chooses the place:
+//
+//   - Some operators delete a StatefulSet or replace its pods when they find any change to it. Under such a strict operator, the note is an
+//     annotation of the operator's custom resource. If that resource is unknown or must not be annotated, the note is kept in
+//     Actuator.notes, in memory.
+//   - For any other workload of a built-in kind, the note is an annotation of the workload. This is the usual case.
+//   - For a workload of a custom kind, the note is an annotation of the custom resource. If that resource must not be annotated
+//     (Kind.Annotate is false), Operators.remember keeps the note in memory.
 
 // noteLifetime is how long the notes of a StatefulSet stay in memory after their last change. They are kept by the StatefulSet's name, so
 // they survive when an operator recreates it.
@@ -135,9 +139,11 @@ type noteKey struct {
 	service  serviceID
 }
 
-// countRemovals is called after each write of a note, and counts how often the note had been removed since the write before. If that keeps
-// happening, it also keeps the note in memory, for a time that doubles with each removal. The planner writes a note again only when it is
-// missing from both places, so the agent does not fight with the operator in a tight loop.
+// countRemovals slows the agent down if an operator keeps removing a note. It is called after each write of the note, and counts a removal
+// if the note of the write before was missing.
+//
+// The first removal is tolerated. From the second on, a copy of the note is kept in memory: for 1 minute, then for 2, 4 and so on, up to an
+// hour. While that copy exists, the agent does not miss the note, and so does not write it again.
 func (s *step) countRemovals(annotation string, value *string) {
 	k, key := s.controller, noteKey{s.Workload.UID, idOf(&s.Service)}
 	counted, wasWritten := k.noteRemovals.Get(key)

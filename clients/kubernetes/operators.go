@@ -25,6 +25,14 @@ import (
 
 // Operators reads and patches the custom resources of the operators that are enabled. An operator would undo a change to the workloads that
 // it manages, so the agent changes their size in the custom resource. An operator.Kind describes where that size is.
+//
+// A workload, which is the object whose pods are sized, relates to its custom resource in one of three ways:
+//
+//   - The resource owns a workload of a built-in kind, such as a StatefulSet. addResource follows the owner reference.
+//   - The resource owns the pods directly, and so is the workload itself. getWorkload reads it.
+//   - The resource owns an object of a second custom kind (Kind.Workload), which owns the pods. getWorkload reads both.
+//
+// The errors from refuse are those that last until a person changes the workload or the cluster.
 type Operators struct {
 	client dynamic.Interface
 	kinds  []*operator.Kind

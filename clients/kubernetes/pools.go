@@ -38,7 +38,8 @@ func (k *Controller) splitOf(w *pods.Workload) kube.Split {
 	return kube.SplitOf(first.GetLabels())
 }
 
-// splitByPool returns the workload and the pods of each pool. A workload that is not split has one pool, without a name.
+// splitByPool returns the workload and the pods of each pool. The workload of a pool is a copy of the DaemonSet with that pool's notes
+// (note.InPool) and number of replicas. A workload that is not split has one pool, without a name.
 func (k *Controller) splitByPool(ctx context.Context, w *pods.Workload, all []corev1.Pod) (parts []planner.Service, _ error) {
 	if w.Kind != pods.DaemonSet {
 		return []planner.Service{{Workload: w, Pods: all}}, nil
@@ -75,8 +76,9 @@ func (k *Controller) splitByPool(ctx context.Context, w *pods.Workload, all []co
 		for _, r := range k.recommendationsOf(part) {
 			reported = max(reported, r.GetCurrent().GetReplicas())
 		}
-		// The status of a DaemonSet says how many pods are missing or outdated, but not in which pool. So each pool is assumed to lack the
-		// missing pods, up to the number of replicas that the server has reported for it, and to have all the outdated pods.
+		// The status of a DaemonSet says how many pods are missing or outdated, but not in which pool. So each pool assumes the worst. The
+		// missing pods are its own, as far as the server has reported that many replicas for it. All outdated pods are its own too. For
+		// example, a pool has 3 pods, the server has reported 4, and the DaemonSet lacks 2. The pool then should have 4 replicas.
 		part.Replicas = max(counts[pool], min(reported, counts[pool]+missing))
 		part.Updated = max(0, part.Replicas-(w.Replicas-w.Updated))
 		// The DaemonSet belongs to an operator.

@@ -20,9 +20,14 @@ import (
 )
 
 // The agent gives a pod a size only if admission policies would admit a new pod with that size. Most policies do not see a resize in place,
-// so the agent would otherwise bypass them. The package planner, which decides the agent's next action, asks whether a size would be
-// admitted, and this file answers them with the package dryrun, which it connects to the API server. The file also keeps a record of each
-// pod's earlier sizes, which limits a resize when a dry run gives no answer.
+// so the agent would otherwise bypass them. The package planner, which decides the agent's next action, therefore asks questions of the
+// form "would a pod with 2Gi be admitted?". A step is one such decision with its reads and writes. This file has three parts:
+//
+//   - answerQuestions has the package dryrun answer the questions, by creating pods in dry runs. probedCluster makes the requests for that
+//     package.
+//   - readDeclaredSizes tells the planner which size each pod has in the template of its own revision.
+//   - recordSizes remembers the first memory limit and the largest size that a pod has had. If a dry run gives no answer, the planner uses
+//     this record to bound a raise.
 
 const (
 	// revisionLifetime is how long the template of a revision is kept.

@@ -27,8 +27,14 @@ import (
 
 // This file reads the snapshot from which the package planner decides the agent's next action: a workload, its pods, and the constraints on
 // its size, such as quotas and nodes. The reads belong to a step, which is one decision for a service (one container of a workload) and its
-// execution. A rescue is an urgent scale-up, such as after an OOM kill. It goes on even if some constraints cannot be read. Begin with
-// readCluster.
+// execution. A step gets its constraints in one of three ways:
+//
+//   - readCluster is the usual way. The workload has just been read from the API server, and readCluster adds the pods and all constraints.
+//   - readAgain is for a snapshot that is from the informers' caches, or out of date. It reads the workload anew, and calls readCluster.
+//   - readFromCaches keeps the cached workload and pods, and adds only the namespace's constraints and the nodes. It saves requests while a
+//     rescue only waits for the kubelets (awaitsOnlyKubelets).
+//
+// A rescue is an urgent scale-up, such as after an OOM kill. Unlike other steps, it goes on if some constraints cannot be read.
 
 // builtInKind says how to reach the objects of a kind.
 type builtInKind struct {
@@ -180,9 +186,9 @@ func (s *step) awaitsOnlyKubelets() bool {
 	})
 }
 
-// readFromCaches adds the constraints to a snapshot that is from the caches. The caches lack parts of each object, so a decision from this
-// snapshot is used only if it writes and refuses nothing, or if it only adds a few KiB to a memory limit to make a kubelet update a cgroup
-// (isKnownNudge).
+// readFromCaches adds the constraints to a snapshot that is from the caches. The caches lack parts of each object, so the step trusts only
+// two kinds of decision from this snapshot. One writes and refuses nothing. The other only adds a few KiB to a memory limit, to make a
+// kubelet update a cgroup (isKnownNudge).
 func (s *step) readFromCaches(ctx context.Context) error {
 	s.Constraints, s.isFromCaches = &planner.Constraints{}, true
 	if errors.Join(s.readNamespace(ctx), s.readConstraints(ctx, s.readNodes)) != nil {

@@ -127,11 +127,21 @@ func (k *Controller) stepFor(service planner.Service) *step {
 	return s
 }
 
-// run asks the planner for the next action, and executes it. If the planner needs more facts, run reads them and asks again. If the API
-// server rejects a write, it asks again too, and fails if the planner finds no other way.
+// run asks the planner for the next action, and executes it. Each round of the loop goes through these stages:
 //
-// It writes only what was decided from the API server's own answers, and not from the caches. The exception is a nudge, which adds a few
-// KiB to a memory limit (isKnownNudge).
+//  1. The planner decides from the snapshot.
+//  2. If the snapshot was not enough for that decision, readWhatIsNeeded reads more, and a new round begins.
+//  3. The step ends with an error if it may not write, or if Tidemark's server has not confirmed a change that needs confirmation.
+//  4. The writes are made. If the API server rejects one, the rejection goes into the snapshot, and a new round lets the planner find
+//     another way. Otherwise the step is over.
+//
+// The snapshot is in one of three states:
+//
+//   - Constraints (quotas, nodes and the like) is nil. The workload and the pods are from the informers' caches, or out of date.
+//   - isFromCaches is set. The constraints have been added, but the workload and the pods are still from the caches.
+//   - Otherwise the workload and the pods are from the API server.
+//
+// Writes are made only in the last state. The exception is a nudge, which adds a few KiB to a memory limit (isKnownNudge).
 func (s *step) run(ctx context.Context) (planner.Decision, error) {
 	for {
 		action := planner.Next(&s.Snapshot, time.Now())
@@ -245,11 +255,12 @@ func onlyWaits(action *planner.Decision) bool {
 // toApplyResult converts the result of a step to the return values of ApplyWithLimits, which the agent reports to Tidemark's server. A
 // finished change returns its requests and limits. In every other case, an error says why the change waits or is refused.
 func (s *step) toApplyResult(action *planner.Decision, err error) (*tidemarkv1.Size, *tidemarkv1.Limits, error) {
-	// partial is the size after a change that a constraint has cut short. The server normally learns the size of a service from its metrics
-	// (IsReported). partial is set only if it does not.
+	// partial is the size after a change that a constraint has cut short. It is set only if the server cannot learn the service's size from
+	// metrics, that is, if IsReported is false.
 	var partial *tidemarkv1.Size
 	switch {
 	case err != nil:
+	// The planner has not worked on the recommendation that the caller wants applied.
 	case !action.HasActiveChange:
 		err = wait(planner.BlockedInterval, "a newer recommendation holds it, or has another target")
 	case action.Outcome == planner.Done, action.Outcome == planner.Change && s.actuator.DryRun:

@@ -20,9 +20,14 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// A team turns sizing off with an annotation or a label. One of Tidemark's sources, which collect metrics and settings from the cluster,
-// reads that setting and reports it to the server, which takes a while. This file lets the agent respect such a setting before the server
-// has confirmed it.
+// A team turns sizing off with an annotation or a label: it sets the mode "off", or it opts the workload out. The agent normally hears of
+// that indirectly. A source (the part of Tidemark that collects metrics and settings) reports the setting to Tidemark's server. The server
+// then sends a recommendation, whose labels show the settings that it has seen. That takes a while, so this file reads the settings
+// directly:
+//
+//   - remainingOffTime tells for how long new pods are left alone while the server has yet to see the setting.
+//   - readTurnedOff passes that on to the planner, which decides on resizes.
+//   - checkUnreadSettings deals with settings on an operator's custom resource, which some sources never report.
 
 const (
 	modeSetting = "mode"
@@ -46,6 +51,7 @@ func (k *Controller) remainingOffTime(w *pods.Workload, namespace *corev1.Namesp
 		kube.TeamSettingsOf(namespace.Annotations, namespace.Labels).AddTo(settings, labelname.OnNamespace)
 		writes = slices.Concat(writes, namespace.ManagedFields)
 	}
+	// settings is what the objects say now. Below, r.GetLabels is what the server has seen of that.
 	if !saysOff(settings) {
 		return 0
 	}

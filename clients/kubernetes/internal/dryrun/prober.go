@@ -24,8 +24,16 @@ import (
 // This file answers the question "would the admission policies allow this container to go from 1Gi to 2Gi, and if not, how far?". It does
 // so by creating probes in dry runs. A probe is a pod that looks like a real pod of the workload, but has the size in question.
 //
-// A nudge is a few KiB that the agent may add to a memory limit after a raise, to make a kubelet update the pod's cgroup. A raise (a
-// scale-up) is therefore asked about with a margin for the nudges.
+// A question passes through these functions:
+//
+//  1. Ask chooses the probe. The probe is made from a pod template if there is one, and is otherwise a copy of a pod (askAboutCopy). A
+//     question about a running pod may need both (askAboutRunningPod).
+//  2. ask gives one probe to a search (search.go). The search tries the wanted size. If that is refused, it looks for the policy's bound,
+//     which is the furthest size that is admitted.
+//  3. dryRun sends the probe with one size. The API server calls the agent's own webhook during that request, which leads to AdmitProbe.
+//
+// The agent may add a few KiB to a memory limit after a raise (a scale-up), to make a kubelet update the pod's cgroup. That is called a
+// nudge. The dry run for such a raise asks for 1Mi more, the margin, so that the nudges need no dry runs of their own.
 
 // TokenAnnotation marks the object of a dry run. Its value is a random token, by which the agent's own webhook recognizes the dry run.
 const TokenAnnotation = "probe.tidemark.dev/token"
@@ -87,6 +95,10 @@ type Cluster interface {
 }
 
 // Prober answers questions by dry runs, and caches the results. It is safe for concurrent use.
+//
+// It has three caches. results has the outcome of each dry run of a probe, and saves repeating that dry run. bounds has the sizes at which
+// searches for other pods of the same controller have ended, as first guesses for a new search. margins has the pods whose raise was
+// admitted with the margin, and so may be nudged.
 type Prober struct {
 	cluster Cluster
 	clock   clock.Clock
@@ -148,8 +160,8 @@ func (p *Prober) Ask(ctx context.Context, set *pods.Set, main string, q Question
 	}
 	if q.Pod != nil {
 		answer := p.askAboutRunningPod(ctx, set, q)
-		// A mutating webhook would cut even the present size of a new pod, but the running pod keeps that size. With a raise on top, the
-		// pod would have a size that no pod was admitted with.
+		// A mutating webhook would give a new pod less than the running pod has already. A raise on top of that would lead to a size with
+		// which no pod was admitted, so the answer counts as unknown.
 		isRaised := func(r pods.Resource) bool { return answer.Size[r].Exceeds(q.From[r]) }
 		if answer.presentSizeCut != "" && slices.ContainsFunc(pods.Resources[:], isRaised) {
 			return Answer{Size: answer.Size, Refusal: answer.presentSizeCut, IsUnknown: true, isByWebhook: true}
@@ -259,7 +271,7 @@ func (p *Prober) askAboutCopy(ctx context.Context, w *pods.Workload, asCopy *pro
 	}
 	withoutSidecar := asCopy.withoutContainer()
 	injected := p.ask(ctx, withoutSidecar, q)
-	// The zero fingerprint means that no dry run has returned a pod with the container.
+	// If no dry run has returned a pod with the container, the recorded fingerprint is still zero. The first answer then stands.
 	if _, known := p.resultsOf(withoutSidecar, time.Time{}); known.wouldCreate(fingerprint{}) && injected.IsUnknown {
 		return answer // No webhook injects it.
 	}

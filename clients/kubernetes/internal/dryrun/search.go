@@ -11,6 +11,15 @@ import (
 // This file finds out how much of a change the admission policies allow. If a container should go from 1Gi to 4Gi, and a policy refuses
 // more than 2Gi, the container should still get 2Gi. The refusal does not state that bound in a form that code can read, so the search
 // tries a few sizes in dry runs.
+//
+// search.answer goes through these stages:
+//
+//  1. It tries the wanted size, 4Gi. If that is admitted, the answer is 4Gi, or what a mutating webhook has left of it.
+//  2. It tries the present size, 1Gi. If that is refused too, the answer is unknown.
+//  3. It tries the bounds that were found for other replicas (tryBounds).
+//  4. It searches by itself (findPart), with at most maxSearchRuns dry runs. Here 2Gi is admitted, and the larger sizes are refused.
+//
+// A Size has one Amount for CPU and one for memory. An Amount is a request and a limit, and IsGuaranteed if the two are equal.
 
 // nudgeMargin is how far a raise of memory stays below the bound of a policy. After a raise, the agent may add a few KiB to the limit to
 // make a kubelet update the pod's cgroup. These nudges have to stay within the bound too.
@@ -86,7 +95,7 @@ func (s *search) answerWithMargin(to pods.Size) Answer {
 	if r.isAdmitted && admittedPart(s.from, nudged, r.admittedSize) == nudged {
 		return Answer{Size: to, Refusal: r.refusal, hasMargin: true}
 	}
-	// The dry run above and the one that follows for the size without the margin both count towards maxSearchRuns.
+	// The size with the margin is not admitted, so the size without it is tried next. Both dry runs count towards maxSearchRuns.
 	if _, ok := s.results.find(to, s.now); !ok {
 		s.results.reserveSearchRun(to)
 		s.results.reserveSearchRun(nudged)
@@ -195,6 +204,7 @@ func (s *search) bisect(admitted pods.Size, r pods.Resource, refused pods.Amount
 		if s.tryInSearch(admitted.With(r, amount)) {
 			best = amount
 		}
+		// The value was not admitted, so the search goes on between best and that value.
 		if leading(best) != next {
 			bound = next
 		}

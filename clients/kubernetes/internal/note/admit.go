@@ -39,6 +39,10 @@ func HasAny(w *pods.Workload) bool {
 //
 // Other webhooks may have changed the pod before. So whether the note still applies is decided by the workload's template, and not by the
 // pod. A request or a limit that another webhook has removed stays removed.
+//
+// For CPU and for memory, it chooses from three amounts: incoming is what the pod arrives with, template is what the workload's template
+// declares, and size is what the note says. Usually incoming equals template, say 1Gi, and the pod gets the noted 2Gi. That is the default
+// case of the switch, and the other cases are the exceptions.
 func Admit(w *pods.Workload, container *corev1.Container, now time.Time) corev1.ResourceRequirements {
 	n, incoming := Read(w, container.Name, now), pods.SizeOf(container.Resources)
 	size, template := n.Size(), n.Template()

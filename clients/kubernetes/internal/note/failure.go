@@ -15,9 +15,14 @@ import (
 // The note, the agent's annotation on a workload, stores the size that new pods get (the noted size). This file has the part of the note
 // that records the sizes that have failed, so that the agent does not try them again and again. A size can fail in these ways:
 //
-//   - A new pod is refused or finds no node (StartFailure).
-//   - A kubelet refuses a resize in place (ResizeFailure), or has no room for it at the moment (WhyNoRoom).
-//   - A kubelet refuses to add temporary CPU, or to take back the CPU boost that a pod got for its start (ExtraCPUFailure).
+//   - A new pod is refused or finds no node (StartFailure, stored in the field Failure).
+//   - A kubelet refuses a resize in place (ResizeFailure).
+//   - A kubelet has no room for a resize at the moment (WhyNoRoom, stored in the field Refusal).
+//   - A kubelet refuses to add temporary CPU, or to take back the CPU boost that a pod got for its start (ExtraCPUFailure, stored in the
+//     field TemporaryFailure). FixedCPUNodes remembers for longer which nodes have kept a boost.
+//
+// Each record is a kube.Failure, with the size, the reason and the time until which it counts. A failure from kubelets also lists their
+// nodes, and a StartFailure lists none. Before a change, the agent describes it as an Attempt, and asks FindFailure and WhyNoRoom.
 
 // These say how long the agent waits before it tries a failed size again.
 const (
@@ -115,6 +120,10 @@ func (n Note) FindFailure(a Attempt) *kube.Failure {
 
 // avoidsFailure reports whether an attempt may be made in spite of a failure. In general, it may if its request does not go as far as the
 // one that failed: after a failed raise from 1Gi to 4Gi, 2Gi may be tried.
+//
+// A failure stores a whole size, but an attempt is about one resource. So the first four cases deal with a failure that was caused by the
+// other resource, or by a limit alone. The last three apply the general rule. An empty a.Node means that the attempt is for new pods, and
+// an empty failure.Nodes means that new pods have failed.
 func (n Note) avoidsFailure(failure *kube.Failure, a Attempt) bool {
 	// restored is the amount to which the agent has gone back after the failure.
 	failed, restored := pods.SizeOf(failure.Size)[a.Resource], n.Size()[a.Resource]

@@ -13,6 +13,9 @@ import (
 // A move is an eviction by the agent, usually of a pod whose node has no room for a scale-up. The pod that the controller creates in its
 // place is its successor. The note, which is the agent's annotation on the workload, records the moves of the last day, to limit how often
 // pods are evicted, and to keep room for a successor until it has a node.
+//
+// The note has two fields for that. Moves has one entry for each eviction, with its time. Leaving describes only the last eviction, and
+// only while that is unfinished. RecordEviction sets both. RecordReplicas clears Leaving once the successor has a node.
 
 const (
 	// movesPerReplica is how many moves a workload may have per replica and hour, so that no fault of the cluster makes a pod move for
@@ -111,8 +114,9 @@ func (n Note) RecordReplicas(set *pods.Set) Note {
 	case slices.ContainsFunc(set.Replicas, isPlacedSuccessor):
 		// The successor in a StatefulSet has the same name. That is safer than a count, as other replicas may have gone meanwhile.
 		n.data.Leaving = nil
+	// The successor may still be waiting for a node, so the eviction stays unfinished.
 	case slices.ContainsFunc(set.Replicas, mayBeSuccessor):
-	// As many pods have a node as before the eviction, or as the workload wants if it has been scaled in since.
+	// The eviction is finished if as many pods have a node as before it. If the workload has been scaled in since, fewer are enough.
 	case set.CountPlaced() >= min(leaving.Placed, int(set.Workload.Replicas)):
 		n.data.Leaving = nil
 	}

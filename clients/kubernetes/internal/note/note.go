@@ -39,6 +39,18 @@ import (
 const maxEarlierSizes = 3
 
 // Note is the note of one container of a workload, as it applies at the time when it was read.
+//
+// It has several sizes. In this example, the template has 1Gi, and the agent has raised the container to 2Gi and then to 3Gi, which is all
+// of a recommended 4Gi that a quota allows:
+//
+//   - Template is what a pod would get without the note: 1Gi.
+//   - Size is what new pods get: 3Gi.
+//   - Goal is what all pods should reach: 4Gi.
+//   - Previous is what new pods fall back to if they cannot start with Size: 2Gi.
+//   - data.Earlier lists the last values of Size, here 2Gi. It serves to recognize the pods that have their size from the note (HasGiven).
+//
+// Three more sizes exist only in special cases. LeastMemory is a minimum for the pods of an earlier template. AmountBeforeEdit is what the
+// template had before a person edited it. data.Origin is what an operator's custom resource had before the agent raised it.
 type Note struct {
 	data       kube.Note  // the content with all changes since it was read, apart from the goal
 	goal       Goal       // the size that all pods should reach
@@ -97,9 +109,11 @@ func (n Note) resetResource(r pods.Resource, declared pods.Amount) Note {
 	} else if r == pods.Memory && !n.IsEdited(r) {
 		n = n.RecordLeastMemory(pods.Amount{})
 	}
+	// Remember the amount from before the edit for AmountBeforeEdit. A second edit during the same rollout does not replace it.
 	if !n.IsEdited(r) {
 		n.data.Unedited = pods.SizeOf(n.data.Unedited).With(r, n.Template()[r]).Requirements()
 	}
+	// The template's new amount replaces this resource in the size for new pods, the fallback, the origin and the failures.
 	n = n.replaceSize(n.Size().With(r, declared))
 	n.goal.Size[r] = pods.Amount{}
 	d := &n.data
@@ -251,8 +265,8 @@ func (n Note) replaceSize(size pods.Size) Note {
 	return n
 }
 
-// RecordSize sets the size of new pods. The replaced size becomes the fallback (see Previous), unless there is a fallback already and no
-// replica has shown that the replaced size runs.
+// RecordSize sets the size of new pods. The replaced size normally becomes the fallback (see Previous). But an existing fallback stays if
+// no replica has shown that the replaced size runs.
 func (n Note) RecordSize(size pods.Size, replicas []*pods.Replica) Note {
 	before := n.Size()
 	if size == before {

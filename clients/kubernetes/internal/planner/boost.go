@@ -13,8 +13,15 @@ import (
 )
 
 // booster decides whether a new pod may get a startup boost, and ends the boost later. A boost is extra CPU with which a pod starts, for
-// example 2 cores instead of 500m while a JVM warms up. The webhook adds it (webhook.go) and records it in an annotation of the pod. Once
-// the pod has started, the agent takes the boost back with a resize in place.
+// example 2 cores instead of 500m while a JVM warms up. It goes through these stages:
+//
+//  1. If mayBoost agrees, the webhook gives the new pod 2 cores. It records both amounts in an annotation of the pod (pod.Boost).
+//  2. Once the pod has started, endBoost resizes it in place to 500m.
+//  3. Once the kubelet has applied that resize, recordBoost removes the annotation. If the kubelet refuses, recordBoost adds a second
+//     annotation with the time of the next attempt. Until then, pod.IsBoostKept is true.
+//
+// Temporary CPU is something else: running pods get it for a surge of load. The two meet if a pod is evicted because its node has no room
+// for temporary CPU. The pod that replaces it gets that CPU as a boost (Boost.IsForMove).
 type booster struct {
 	*facts // what is known about the service, which is one container of a workload
 

@@ -35,7 +35,15 @@ const (
 // a quota that was lowered afterwards refuses them. The starter then goes back to an earlier size, and records the failure in the note (the
 // agent's annotation on the workload, whose size the webhook gives to new pods).
 //
-// This file deals mainly with pods that the API server refuses, and pending.go with pods that find no node.
+// pending.go deals with pods that find no node. This file deals mainly with pods that the API server refuses. Such a pod never exists, so
+// the agent has to infer the refusal:
+//
+//  1. findMissingSince and isPodOverdue notice that a pod has been missing for too long.
+//  2. findRefusal looks for the cause, first in what the controller has reported, and then in the quotas and LimitRanges.
+//  3. unblockRefusedPods chooses an earlier size, called the fallback. chooseFallback checks it by dry runs.
+//  4. restoreSize writes the fallback.
+//
+// If the agent has set the size in an operator's custom resource, revertField takes the place of the last two stages.
 type starter struct {
 	*facts
 
@@ -48,9 +56,12 @@ type starter struct {
 }
 
 // clearResolvedFailure returns the note without a failure whose cause is gone, so that the failed size can be tried again. There are two
-// such cases. In the first, the agent has refused a rollout with a message that names sizeAnnotation (the size that it last wrote into the
-// template), and a person has allowed the rollout by removing that annotation. In the second, a pod has found no node, and a node has room
-// by now. A snapshot from the agent's caches has no nodes, so it never clears that failure.
+// such cases:
+//
+//   - The agent has refused a rollout, and a person has allowed it since by removing sizeAnnotation. That annotation has the size that the
+//     agent last wrote into the template. Such a refusal is recognized by the annotation's name in its message.
+//   - A pod has found no node, and a node has room by now. A snapshot from the agent's caches has no nodes, so it never clears this
+//     failure.
 func (s *starter) clearResolvedFailure() note.Note {
 	refusal, failure := s.note.ResizeFailure(), s.note.StartFailure()
 	if refusal != nil && strings.Contains(refusal.Reason, sizeAnnotation) && s.Workload.Annotations[sizeAnnotation] == "" {
@@ -173,6 +184,7 @@ func (s *starter) unblockRefusedPods() *Action {
 			fallbacks[0][r] = s.note.Size()[r]
 		}
 	}
+	// If the latest fallback would change nothing, only the template's size is left.
 	if fallbacks[0] == s.note.Size() {
 		fallbacks = fallbacks[len(fallbacks)-1:]
 	}
@@ -205,6 +217,9 @@ func (s *starter) unblockRefusedPods() *Action {
 // chooseFallback uses dry runs to find out whether the noted size is the cause of a refusal, and returns a size with which the pod is
 // admitted. It returns the noted size if the size is not the cause, or if the dry runs have not been made yet. The argument why is the
 // message with which the real pod was refused.
+//
+// ask(size, size) asks whether a pod with exactly that size is admitted. ask(size, noted) asks how far it may go from there towards the
+// noted size. If ok is false, the agent has yet to make that dry run, and decides again afterwards.
 func (s *starter) chooseFallback(fallbacks []pods.Size, why string) pods.Size {
 	noted := s.note.Size()
 	ask := func(from, to pods.Size) (dryrun.Answer, bool) {

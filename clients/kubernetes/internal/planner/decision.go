@@ -13,6 +13,9 @@ import (
 
 // Decision is the result of Next for one service (one container of a workload): the action, and what the agent has to report and to
 // remember. A change is the move to the target of a recommendation from Tidemark's server, and may take many decisions.
+//
+// A decision has two delays. Action.Delay says when the next step of a change is due. Revisit says when the service has to be looked at
+// again in any case, for example because a startup boost ends then.
 type Decision struct {
 	Action
 
@@ -43,9 +46,11 @@ type Decision struct {
 	Questions []dryrun.Question
 }
 
-// conclude turns the action that Next has chosen into the decision. The action is nil if there was nothing to do. It is replaced by a wait
-// or a refusal if the agent is paused, or if dry runs have not admitted its sizes. conclude then adds the reports, and what the planner has
-// noticed on the way (p.found).
+// conclude turns the action that Next has chosen into the decision. The action is nil if there was nothing to do. It works in three parts:
+//
+//  1. It replaces the action by a wait or a refusal if the agent is paused, or if dry runs have not admitted the action's sizes.
+//  2. It fills in how the active change stands. Without such a change, it checks whether an OOM kill calls for one at once.
+//  3. It adds the reports for people, the state for the next decision, and what the planner has noticed on the way (p.found).
 func (p *planner) conclude(decided *Action) Decision {
 	d := Decision{Action: *cmp.Or(decided, &Action{Outcome: Done, Delay: Never}), HasActiveChange: p.hasActiveChange}
 	if len(d.Writes) > 0 && !p.mayWrite(&d.Action) {
@@ -90,7 +95,8 @@ func (p *planner) isRescueOverdue() bool {
 	if !p.raises(pods.Memory) {
 		return false
 	}
-	// A target that the agent has not attempted yet is urgent after any recent kill. Otherwise only a kill since the attempt counts.
+	// History has the memory target on which the agent last worked, and when it did. A new target is urgent if the server marks it so and a
+	// pod was recently killed. A target that was attempted already is urgent again only after another kill.
 	if p.History.attemptedMemory != p.serverTarget[pods.Memory] {
 		return p.isRescue() && p.findPod(p.isShortOfMemory) != nil
 	}

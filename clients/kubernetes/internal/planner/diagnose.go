@@ -31,8 +31,12 @@ type diagnosis struct {
 
 // diagnose checks all pods, and keeps the last problem and the last warning that it finds. The outage is the result of describeOutage.
 //
-// A pod has three sizes here: Size is in its spec, Granted is what its kubelet has applied, and Wanted is what the agent is about to give
-// it. The note is the agent's annotation on the workload, with the size for new pods and the sizes that have failed.
+// For each pod, only the first case that applies counts. The first three cases are resizes that have not taken effect. The next four are
+// OOM kills that the agent could not answer with more memory. The last three are pods that run, but with another size than they should
+// have.
+//
+// A pod's Size is that of its spec, Granted is what its kubelet has applied, and Wanted is what the agent is about to give it. The note is
+// the agent's annotation on the workload, with the size for new pods and the sizes that have failed.
 func (d *diagnoser) diagnose(outage string) diagnosis {
 	var problem, warning string
 	report := func(actual, wanted pods.Size, text string) {
@@ -43,8 +47,8 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 		}
 	}
 	isStable := true
-	// isOverdue is called for a pod that has waited for a size since some time. It also marks the service as not stable, and schedules
-	// another check, the later the longer the wait has lasted.
+	// isOverdue reports whether a pod has waited too long for a size. It has two side effects: it marks the service as not stable, and it
+	// schedules another check. The longer the wait has lasted, the later that check comes.
 	isOverdue := func(since time.Time) bool {
 		isStable = false
 		d.revisitAfter(min(RefusedInterval, max(5*PollInterval, d.since(since)/30)))
@@ -70,6 +74,7 @@ func (d *diagnoser) diagnose(outage string) diagnosis {
 			if isOverdue(cgroup.Since) {
 				problem = describeEarlierLimit(pod) + cause
 			}
+		// An OOM-killed pod should get at least the memory that the service as a whole has run with, and this one is not about to.
 		case d.podSizer.minMemoryAfterKill(pod).Capacity() > pod.Wanted[pods.Memory].Capacity() && !pod.IsReady():
 			isStable = false
 			problem = fmt.Sprintf("the pod %s was OOM-killed with less memory than its service has%s", pod.Name, cause)

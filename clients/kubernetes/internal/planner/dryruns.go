@@ -19,7 +19,16 @@ import (
 // answers with dry runs before it asks the planner again by calling Next. All those calls together are one step. If an answer admits only a
 // part of the change, that part limits the next decision like any other constraint.
 //
-// An answer is unknown if the dry run is refused with the present size too, or if the API server has not answered in time.
+// An answer is unknown if the dry run is refused with the present size too, or if the API server has not answered in time. The check
+// functions differ mainly in what they allow then:
+//
+//   - checkNoteAdmitted is for the size of new pods, which is stored in the note, an annotation on the workload. It usually allows the
+//     change.
+//   - checkSuccessorsAdmitted is for a pod template or a custom resource. It allows nothing.
+//   - checkResizeAdmitted is for a running pod. It allows a decrease, and a raise within bounds.
+//   - checkAdmitted is the same for a size that the pod is to keep, and also bounds a decrease of memory.
+//
+// All four build on checkAnswers, and return nil if the change may be made. checkWritesAdmitted checks all writes of a finished action.
 
 // admissionConstraint is the Obstacle.Constraint of a change that such an answer has cut.
 const admissionConstraint = "admission policy"
@@ -212,8 +221,9 @@ func (fs *facts) checkSuccessorsAdmitted(r pods.Resource, present, amount pods.A
 // checkResizeAdmitted stops a resize in place to a size with which a new pod would be refused.
 //
 // If the answer is unknown, a pod may be lowered, and may return to the largest size that it has had. After an OOM kill, its memory may
-// also rise up to the maximum in Tidemark's policy or, without a maximum, to twice its first limit. The team that owns the workload can
-// cause an unknown answer on purpose, so these bounds are the most that it can gain by bypassing an admission policy.
+// also rise up to the maximum that is configured in Tidemark. Without a maximum, it may rise to twice the pod's first limit.
+//
+// These bounds exist because the team that owns the workload can cause an unknown answer on purpose, to bypass an admission policy.
 func (fs *facts) checkResizeAdmitted(pod *corev1.Pod, container string, r pods.Resource, present, amount pods.Amount) *Action {
 	obstacle, unknown := fs.checkAnswers(pod, container, r, present, amount)
 	if unknown == nil || !amount.Exceeds(present) {

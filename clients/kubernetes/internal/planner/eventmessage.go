@@ -52,9 +52,9 @@ func (a *Action) EventFor(r *tidemarkv1.Recommendation) Event {
 func (a *Action) Describe(container string, r *tidemarkv1.Recommendation) string {
 	changes := slices.Clone(a.changes)
 	for i, change := range changes {
-		// change gets the cause that the agent knows by itself. changes[i] gets the recommendation's cause instead, if there is one for a
-		// change in this direction. If the recommendation asks for no change now, its cause may not be the one for this action, so the
-		// cases below go back to the agent's own cause.
+		// There are two candidates for the cause of the change. change has the cause that the agent knows by itself. changes[i] has the
+		// recommendation's cause, if that has one for a change in this direction. The recommendation's cause is preferred. The last three
+		// cases are those in which it would mislead, so they assign the agent's own.
 		change.Cause = a.causeWithoutTarget(change)
 		changes[i] = change.Following(r)
 		isKill := changes[i].Cause.GetCode() == reason.KilledForMemory

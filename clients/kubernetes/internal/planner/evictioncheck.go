@@ -34,11 +34,19 @@ const (
 //
 // The agent cannot know what the scheduler, an autoscaler or a policy engine will do with the successor, so it evicts only where being
 // wrong is harmless. The methods whose names begin with "why" return a reason against the eviction, for people to read, or "" if they have
-// none.
+// none. whyStays asks these questions in order:
 //
-// A pod serves if it does useful work, if only between its OOM kills. Room is free capacity on a node. The note records each eviction as a
-// move. Tidemark's policy for a container allows one of three levels of disruption, in rising order: none, rolling (one replica at a time
-// while others serve), and restart (even a single replica).
+//  1. Do Tidemark's policy and the pod's annotations allow the disruption (whyNotAllowed)?
+//  2. Would all data survive (whyDataAreLost)?
+//  3. Would a successor with the noted size be created and admitted (whyNoSuccessor)?
+//  4. Is the gain worth a restart (gainsTooLittle)?
+//  5. Is no other pod being replaced, and have there not been too many evictions (whyNotItsTurn)?
+//  6. Does a node certainly have room, that is, free capacity (findCertainRoom)? If not, may the successor wait (whyNotLeftPending)?
+//  7. Has the API server not rejected this eviction already (whyRefused)?
+//
+// A pod serves if it does useful work, if only between its OOM kills. Most checks are stricter for such a pod than for one that is down.
+// The note records each eviction as a move. Tidemark's policy for a container allows one of three levels of disruption, in rising order:
+// none, rolling (one replica at a time while others serve), and restart (even a single replica).
 type evictionChecker struct {
 	*facts // what is known about the container that is being sized, its workload and its pods
 
@@ -305,8 +313,9 @@ func (c *evictionChecker) whyNotItsTurn(e eviction) string {
 	return ""
 }
 
-// hasReplacementFailed reports whether the pod may itself be the successor of a recently evicted pod, and no such successor has started
-// with more memory than this pod has. The noted size then does not reach new pods, and another eviction would not help either.
+// hasReplacementFailed reports whether evictions have turned out not to give this workload's pods more memory. That is so if the pod may
+// itself be the successor of a recently evicted pod, and no other such successor has started with more memory. The noted size then does not
+// reach new pods, and another eviction would not help either.
 func (c *evictionChecker) hasReplacementFailed(pod *replica) bool {
 	if c.Agent.IsStarting(pod.CreationTimestamp.Time) {
 		return false // The pod may have been created before the webhook was there to give it the noted size.
@@ -375,8 +384,11 @@ func (c *evictionChecker) findCertainRoom(e eviction) *corev1.Node {
 	if c.placement.whyUncertain(pod) != "" {
 		return nil
 	}
-	// The placer predicts what the scheduler would do. A ReplicaSet creates the successor while the evicted pod still holds its room
-	// (overlaps). The scheduler would not wait for that room before it preempts other pods.
+	// The placer predicts what the scheduler would do. total is the size of the whole successor, with all its containers.
+	//
+	// A ReplicaSet creates the successor while the evicted pod is still terminating and holds its room (overlaps). The scheduler does not
+	// wait for that room, so it may preempt other pods (preempts). If the successor fits beside the terminating pod and within the quotas,
+	// it needs no such wait (comesAtOnce).
 	placer, total := c.placement.requirePlacer(pod), c.successor(pod).TotalSize(size)
 	overlaps := c.Workload.HasReplicaSets()
 	preempts := overlaps && placer.WouldPreemptBesidePod(total)

@@ -12,10 +12,21 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/room"
 )
 
-// facts is what all parts of the planner know about one service (a container of a workload) during one call of Next. loadFacts and the
-// router, which chooses how a change is made, complete the facts before the first phase runs, and they are read-only from then on. A phase
-// is one part of the decision, such as growing pods or updating the note. What a phase finds out later goes into the findings, or into the
-// replica that it is about.
+// facts is what all parts of the planner know about one service (a container of a workload) during one call of Next, the planner's entry
+// point. Next first completes the facts. It then runs the phases, which are the parts of the decision, such as growing pods or updating the
+// note. The phases only read the facts. What a phase finds out goes into the field found, or into the replica that it is about.
+//
+// The planner makes no requests itself. If a method such as requireConstraints lacks something, it records the need in found, and returns
+// an empty value. The agent then discards the decision, reads what was missing, and calls Next again.
+//
+// The facts have several sizes. Suppose that the pods have 1Gi, and Tidemark's server asks for 2Gi:
+//
+//   - current is the size that the server has observed, 1Gi.
+//   - serverTarget is what the server asks for, 2Gi.
+//   - target is the part of that which the agent works towards. It is usually the same.
+//   - nextSize is what a new pod gets at this moment. It stays 1Gi until the agent has written the raise into the note.
+//
+// None of these includes extra CPU, which a pod has only for a surge of load (temporary CPU) or for its start (a boost).
 type facts struct {
 	*Snapshot // what the agent has read from the cluster, and the recommendation of Tidemark's server
 

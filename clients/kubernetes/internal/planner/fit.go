@@ -15,8 +15,14 @@ import (
 // only 3Gi more, so it gets 5Gi. A size has to be allowed by LimitRanges, admission policies and operators, needs room on nodes and under
 // quotas, and must not have failed recently.
 //
-// There are three kinds of size to fit: that of a running pod (fitPod), the size for new pods in the note, which is the agent's annotation
-// on the workload (fitNote), and that of a template or a custom resource (fitSuccessors).
+// There are three kinds of size to fit. Each has a method that lists its checks, and passes them to fit:
+//
+//   - fitPod is for a running pod that is resized in place.
+//   - fitNote is for the size of new pods, which is stored in the note, the agent's annotation on the workload.
+//   - fitSuccessors is for a pod template or a custom resource, whose change replaces the pods.
+//
+// fit calls fitAmount for CPU and for memory. If the wanted amount fails a check, furthestFitting finds by binary search how far the amount
+// can go.
 //
 // The check methods return an obstacle, which is an Action that waits or refuses, or nil if nothing stands in the way. Room is free
 // capacity. A pod's successor is the pod that would replace it. A pod's Size is that of its spec, and Granted is what its kubelet has
@@ -43,8 +49,11 @@ func (ft *fitter) fit(pod *replica, present, want pods.Size, check func(pods.Res
 
 // fitAmount is fit for one resource. It returns the obstacle that stops the amount from going further, or nil if nothing is cut.
 //
-// Request and limit first move together as far as they can. Unless they have to stay equal, each then goes on alone: a quota on requests is
-// no reason to withhold a higher limit from a container that is being OOM-killed.
+// It makes up to three searches. First request and limit move together, then the request goes on alone, and then the limit. For example, an
+// OOM-killed pod should go from a request and limit of 2Gi to 8Gi, and its node has room for a request of 5Gi. The first search ends at 5Gi
+// for both. The second gets no further. The third raises the limit to 8Gi, because a limit takes no room on a node.
+//
+// In that example, request and limit were meant to stay equal. They may then differ only if maySeparate agrees.
 func (ft *fitter) fitAmount(pod *replica, r pods.Resource, present, want pods.Amount, check func(pods.Amount) *Action) (pods.Amount, *Action) {
 	if want == present {
 		return want, nil
@@ -147,9 +156,10 @@ func (ft *fitter) fitNote(present, want, asked pods.Size) (pods.Size, *Action) {
 	return ft.fit(withLimitAlone, present, want, func(r pods.Resource, amount pods.Amount) *Action {
 		// tried is the amount that is compared with the sizes that have failed recently.
 		tried := want[r]
-		// A pod that was OOM-killed gets what its node has room for, even if the wanted size has failed before, and the pod that replaces
-		// it must not have less. So only the amount itself is compared with earlier failures. The exception is a missing replica that has
-		// just fallen back to an earlier size, which has to start first.
+		// Normally a wanted amount that has failed blocks the whole change, so tried is want. But an OOM-killed pod gets what its node has
+		// room for even then, and the pod that replaces it must not have less. So up to the raise that the pod asks for, only the smaller
+		// amount is compared with the failures. That exception does not apply while a replica is missing after a failed start, because that
+		// replica has to start with the earlier size first.
 		awaitsFallback := ft.note.StartFailure() != nil && ft.set.CountMissing() > 0
 		isAskedFor := r == pods.Memory && amount.Request <= asked[r].Request
 		if isAskedFor && ft.findPod(ft.isShortOfMemory) != nil && !awaitsFallback {
@@ -332,6 +342,7 @@ func (ft *fitter) checkGranted(r pods.Resource, present, amount pods.Amount) *Ac
 func (ft *fitter) findUngranted(r pods.Resource, amount pods.Amount) *replica {
 	goesThroughNewPods := r == pods.Memory && ft.isRescuedByNewPods()
 	isUngranted := func(pod *replica) bool {
+		// If only a new pod can bring the memory, a refused resize is ignored. A resize that waits for room still counts.
 		if goesThroughNewPods && !pod.IsDeferred() {
 			return false
 		}

@@ -7,13 +7,20 @@ import (
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 )
 
-// The goal is the size that all pods of a service should have. It is stored in the note, the agent's annotation on the workload. It differs
-// from the target, which Tidemark's server asks for in a recommendation, in that it stays when the recommendation asks for no change, so a
-// pod that is created with the template's 1Gi a week after a raise to 2Gi still gets 2Gi.
+// The goal is the size that all pods of a service (one container of a workload) should have. It is stored in the note, the agent's
+// annotation on the workload, and so outlasts the recommendation that has set it. A pod that is created with the template's 1Gi a week
+// after a raise to 2Gi is therefore still raised to 2Gi.
 //
-// The goal has a lasting size and, during a surge of load, a higher amount of lent CPU that the pods return afterwards. A recommendation
-// has three sizes: the current one that the server has observed, the recommended one, and the target, which is as much of the recommended
-// change as is to be made now.
+// The goal is computed from these sizes:
+//
+//   - current is the size that Tidemark's server has observed.
+//   - recommended is the size that the server considers right.
+//   - target is as much of the change from current to recommended as is to be made now. raises and lowers tell its direction.
+//   - declared is the size in the pod template.
+//   - noted is the size that the note gives to new pods at the moment. It follows the goal, but may lag behind.
+//
+// The goal has two parts. lastingGoal computes the size that stays. lentGoal computes the higher CPU that pods have during a surge of load,
+// and return afterwards. The functions at the end of the file, whose names begin with "confirmed", guard against a forged goal.
 
 // nextGoal returns the goal of the service. It reads the note, the newest recommendation and the template, and never a pod.
 func (fs *facts) nextGoal() note.Goal {
@@ -78,6 +85,7 @@ func (fs *facts) lastingGoal(r pods.Resource) pods.Amount {
 // hasLastingCPUChanged reports whether the lasting CPU has changed while the pods have lent CPU on top of it. Their total stays the same,
 // so no resize is needed and no target asks for the change, but the goal has to follow it.
 func (fs *facts) hasLastingCPUChanged() bool {
+	// t.lasting is the CPU to which the pods will return. t.current and t.target are the recommendation's CPU including the lent part.
 	n, t := fs.note, &fs.temporary
 	switch noted := n.Size()[pods.CPU]; {
 	// No CPU is lent, the lasting CPU is as noted, or the server holds back all changes.
@@ -126,6 +134,7 @@ func (fs *facts) withinRecommendation(r pods.Resource, goal pods.Amount) pods.Am
 // lentGoal returns the goal for the CPU including its lent part, or an empty amount if no CPU is lent. Until a new amount passes the
 // agent's rate limit, the last amount stays, clamped to the range between the current CPU and the target.
 func (fs *facts) lentGoal() pods.Amount {
+	// t.current and t.target include the lent CPU, and t.lasting does not. lent is the goal so far.
 	t, lent := &fs.temporary, fs.note.Goal().LentCPU
 	isLent := lent != pods.Amount{}
 	switch {

@@ -14,8 +14,13 @@ import (
 // the agent at least keeps its own scale-ups of other workloads out of that room. This file computes this kept room, for the successor of
 // an evicted or a Pending pod.
 //
-// Evictions are recorded in the note, which is the agent's annotation on the workload. History is what the agent remembers in memory
-// between two decisions.
+// The need for room is known from three places:
+//
+//   - The note, the agent's annotation on the workload, records the last eviction and its nodes. notedRoom turns that into room.
+//   - An awaitedSuccessor covers the time after an eviction in which no successor exists yet. loadKeptRoom chooses between it and the note.
+//   - A pendingRoom covers the time in which a Pending pod is being replaced, with or without an eviction. carryOverRoom applies it.
+//
+// The last two are part of History, which is what the agent remembers in memory between two decisions.
 
 // maxAwaitedSuccessor is how long room is kept for a successor that its controller has not created.
 const maxAwaitedSuccessor = 10 * time.Minute
@@ -62,6 +67,7 @@ func (l *loader) loadKeptRoom() {
 		if l.hasLostItsRoom(successor) {
 			return
 		}
+		// The successor exists and is Pending. Keep the room that the note asks for, but only as much as this pod could take.
 		leastMemory := l.sampleNewPod().TotalSize(l.smallestFallback())[pods.Memory].Request
 		for _, kept := range l.notedRoom(l.note) {
 			l.keptRoom = append(l.keptRoom, kept.LimitedTo(successor.Pod, leastMemory))

@@ -18,10 +18,15 @@ type loader struct{ *facts }
 // loadFacts turns a snapshot, which is what the agent has read about one container of a workload, into the facts on which the planner
 // decides. Among them are the current size and the target from the recommendation of Tidemark's server. Beyond copying, it does two things:
 //
-//   - It separates extra CPU from the lasting size. If a pod of 1 core has 3 during a surge of load or for its startup boost, the facts
-//     show 1 core, so that no other code stores the extra CPU or restarts a pod for it.
+//   - It separates extra CPU from the lasting size, so that no other code stores the extra CPU or restarts a pod for it. Extra CPU is
+//     either temporary CPU, which is lent for a surge of load, or a boost for a pod's start. readTemporaryCPU and hideExtraCPU do this.
 //   - It reads the note, the agent's annotation on the workload, which has the size for new pods and the goal (the size that all pods
-//     should have). If the note was lost, it reconstructs as much as the pods show.
+//     should have). If the note was lost, readNote and recoverGoal reconstruct as much as the pods show.
+//
+// Each amount of CPU therefore exists twice. Suppose that pods of 1 core have 3 during a surge, and the server now asks for 4:
+//
+//   - With the extra CPU, pod.CPU and l.temporary.current are 3 cores, and l.temporary.target is 4.
+//   - Without it, pod.Size, l.current and l.target have 1 core. So has l.temporary.lasting, the amount to which the pods return.
 func loadFacts(s *Snapshot, now time.Time) *facts {
 	lasting, r := *s, model.Lasting(s.Recommendation) // r is the recommendation without its temporary CPU.
 	lasting.Recommendation = r
@@ -189,8 +194,9 @@ func (l *loader) roundCPU() {
 	}
 }
 
-// keepLimitAndRequestEqual makes the request of a memory raise equal to its limit, if the agent has earlier raised a limit without its
-// request only because a node was full. The server sees a limit above the request, and would keep that gap for good.
+// keepLimitAndRequestEqual closes a gap between memory request and limit that the agent itself has caused. On a full node, the agent may
+// have raised only the limit of a pod whose request and limit were equal. The server takes that gap as intended, and would keep it for
+// good. So the next raise of memory gets a request that equals its limit.
 func (l *loader) keepLimitAndRequestEqual() {
 	if !l.note.HasLimitAboveRequest() {
 		return

@@ -15,8 +15,15 @@ import (
 // room, the successor is Pending, which is what makes an autoscaler add a node. If no node comes, pending.go gives the successor the size
 // of the evicted pod.
 //
-// A pod is moved if it keeps being OOM-killed (moveKilledPod), or if it runs but is short of CPU or memory on a full node (moveShortPod). A
-// pod's Size is that of its spec, and Granted is what its kubelet has applied. The note is "ahead of the pods" if it has a size that a
+// There are three occasions for an eviction:
+//
+//   - A pod keeps being OOM-killed, and cannot get more memory in place (moveKilledPod).
+//   - Such a pod holds the room that a Pending pod of the agent's own rollout needs (makeRoomForRollout).
+//   - A pod runs, but is short of CPU or memory on a full node (moveShortPod). If it is throttled or running out of memory
+//     (isStarvedOnFullNode), it usually waits for shortageTime first. If it uses more than a request that the server adjusts to the usage
+//     (lacksFollowedRequest), it waits only for makeRoomTime.
+//
+// A pod's Size is that of its spec, and Granted is what its kubelet has applied. The note is "ahead of the pods" if it has a size that a
 // running pod could not get in place.
 
 const (

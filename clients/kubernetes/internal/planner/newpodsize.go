@@ -10,6 +10,12 @@ import (
 // gives to new pods. The noted size follows the goal (the size that all pods should have), but cautiously, because a wrong size can keep a
 // new pod from starting. It rises as soon as the first pod is raised, and falls only after all pods run with the lower size.
 //
+// newPodSize works in three stages:
+//
+//  1. keptAmount takes back a noted amount that is no longer wanted, or that a kubelet has refused.
+//  2. nextAmount moves from there to the goal, once a raise has begun (hasBegunRaise) or a scale-down has finished (loweredAmount).
+//  3. fitter.fitNote cuts that move to what quotas, nodes and admission policies allow.
+//
 // The goal comes from the recommendations of Tidemark's server. A pod's Size is that of its spec, Granted is what its kubelet has applied,
 // and Wanted is what the agent is about to give it.
 type newPodSizer struct {
@@ -83,9 +89,11 @@ func (s *newPodSizer) amountBeforeRaise(r pods.Resource) pods.Amount {
 	return least[r]
 }
 
-// stillWanted lowers a noted amount that running pods could not get in place, if it is no longer needed. The result is the goal, or the
-// most that a pod has if that is more. While changes are on hold, only what the pods have counts, because a new pod might find no node with
-// more.
+// stillWanted returns the noted amount, or less if a raise that running pods could not get in place is no longer needed. For example, the
+// note has 8Gi, full nodes have granted at most 4Gi, and the goal has fallen to 3Gi since. The result is 4Gi: the goal, or the most that a
+// pod has if that is more.
+//
+// While the server holds back all changes (IsHeld), the goal is ignored, because a new pod might find no node with more than the pods have.
 func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 	noted := s.note.Size()[r]
 	// The note is ahead of the pods if it has a size that a running pod could not get in place.
@@ -112,8 +120,8 @@ func (s *newPodSizer) stillWanted(r pods.Resource) pods.Amount {
 }
 
 // awaitsSuccessor reports whether the agent has evicted a pod, and its replacement has not been created yet. The noted size must not fall
-// in that time: the server forgets the OOM kills of a release (a revision of the pod template) while the release has no pod, and the
-// eviction would be for nothing if the note followed the lower recommendation.
+// in that time. The server forgets the OOM kills of a template's revision while that revision has no pod, and then recommends less. If the
+// note followed, the eviction would have been for nothing.
 func (s *newPodSizer) awaitsSuccessor() bool {
 	return s.note.UnfinishedEviction() != nil && s.set.CountMissing() > 0
 }
@@ -187,6 +195,8 @@ func (s *newPodSizer) hasBegunRaise(r pods.Resource, noted, asked pods.Amount) b
 	if asked.Request > 0 || s.findPod(hasRaise) != nil {
 		return true
 	}
+	// No running pod has the raise. New pods still get it if a pod has to be replaced to get its memory, or if a node is full and new pods
+	// may run elsewhere. Both need a raise that the server still asks for, and no rollout by the agent.
 	if !s.isSized(r) || !s.podSizer.isUnderWay(r) || s.note.IsRollingOut() {
 		return false
 	}

@@ -8,9 +8,17 @@ import (
 )
 
 // Next returns what the agent should do now for a service, that is, for one container of a workload. It computes the size that each pod
-// should have, and then runs the phases in order: it unblocks pods that cannot start, grows pods, updates the note (the agent's annotation
-// with the size for new pods), replaces or repairs pods that are still down, lends CPU for a surge of load, and finishes with whatever
-// takes something away. The first phase that has an action decides.
+// should have, and then runs the phases in this order. The first phase that has an action decides, and the others wait for a later call.
+//
+//  1. endBoosts takes back the extra CPU that a pod got for its start.
+//  2. checkVerticalAutoscaler refuses a recommended change if a VerticalPodAutoscaler sizes the pods.
+//  3. unblock helps pods that cannot start, and withdraws stuck resizes.
+//  4. grow raises running pods in place.
+//  5. updateNote writes the note, the agent's annotation on the workload, which has the size for new pods.
+//  6. revive replaces or repairs pods that are still down.
+//  7. applyTemporaryCPU lends CPU for a surge of load.
+//  8. handleRejectedRaise deals with a raise that the API server has rejected.
+//  9. finish does whatever takes something away or restarts pods.
 func Next(s *Snapshot, now time.Time) Decision {
 	p := newPlanner(loadFacts(s, now))
 	p.note = p.starter.clearResolvedFailure()

@@ -13,6 +13,10 @@ import (
 // noteKeeper keeps the note up to date. The note is the agent's annotation on the workload. It stores the size that the webhook gives to
 // new pods, which the newPodSizer computes, and the states that have to outlast a restart of the agent, such as an unfinished rollout.
 //
+// updateNote is the usual entry point. It has nextNote compute the size and endFinishedStates clear what is over, and writes the result if
+// that differs from the stored note. noteNextPods takes its place when a recommendation is applied to a workload without pods. A Note is a
+// value: its Record methods return a changed copy, and only the write from setNote stores it.
+//
 // A pod's Size is that of its spec, Granted is what its kubelet has applied, and Wanted is what the agent is about to give it. The target
 // is the size that Tidemark's server asks for, and the goal is the size that the note stores for all pods to reach.
 type noteKeeper struct {
@@ -95,6 +99,9 @@ func (k *noteKeeper) endFinishedStates(n note.Note) note.Note {
 }
 
 // updateNote writes the note whenever it differs from what it should be, and removes a note that is no longer needed.
+//
+// It first handles a change of what new pods get, which people should hear of. If there is none, the switch does the bookkeeping: it
+// removes a note that has no effect, or stores the other fields.
 func (k *noteKeeper) updateNote() *Action {
 	n, why := k.nextNote(pods.Size{})
 	n = k.endFinishedStates(n)

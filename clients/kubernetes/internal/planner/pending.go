@@ -27,9 +27,14 @@ const (
 	webhookLag = 2 * time.Second
 )
 
-// unblockPendingPods lowers the next pod that finds no node with a size from the agent. It tries these sizes in order: the one that new
-// pods get by now, the last one that ran, and the template's. In the first case, the note has been lowered since the pod was created, and
-// the pod only has to follow. In the other two, the note itself has to go back to a fallback.
+// unblockPendingPods lowers the next pod that finds no node with a size from the agent. Except when sizing is turned off, it first lets the
+// pod wait for a node for a while (isStuckPending). The cases are, in order:
+//
+//  1. The pod has an earlier, larger size of the note, and sizing has been turned off since. The pod gets the size of new pods.
+//  2. The pod has an earlier, larger size, and the note has been lowered since. The pod gets the size of new pods too. If the agent would
+//     try the larger size again, the note also records that size as failed.
+//  3. No fallback is below what the agent has given to the pod. The size may be from a note that is gone (shrinkPodWithLostNote).
+//  4. Otherwise both the note and the pod go back to the first fallback that is smaller: the last size that ran, or else the template's.
 func (s *starter) unblockPendingPods() *Action {
 	return s.firstAction(func(pod *replica) *Action {
 		// A pod that was created after the note last changed, and that still differs from the note, has its size from elsewhere, such as

@@ -22,6 +22,17 @@ const maxVolumeSamples = 5
 // placement says where the successor of a pod could run, which is the pod that the controller creates when this one is deleted. When a node
 // has no room for a raise in place, the answer decides whether new pods get the larger size anyway, and whether a pod may be evicted to get
 // it.
+//
+// The methods answer four questions:
+//
+//   - May a successor run on another node at all? whyTiedToNode says that the scheduler has no choice. whyCannotLeaveNode adds the cases in
+//     which the pod's volumes might not follow it. mayRunElsewhere answers for the whole workload, and also weighs the risks.
+//   - Which node has room, that is, enough free capacity? findOtherNode predicts that, and whyUncertain says when the prediction is
+//     unreliable.
+//   - Could any node be large enough? checkLargestNode and canAddNode also consider the nodes that an autoscaler may add.
+//   - What becomes of a new pod that does not fit? wouldPreempt and isStuckPending answer that.
+//
+// The size that these methods take is that of one container. TotalSize turns it into the size of the whole pod.
 type placement struct{ *facts }
 
 // mayRunElsewhere reports whether new pods may get a size that the nodes of the present pods cannot grant, because they may be scheduled on
@@ -219,9 +230,9 @@ func (p *placement) isStuckPending(pod *replica, from time.Time) bool {
 		// The agent cannot read the autoscaler's Events, so it waits longer.
 		return waited >= 2*maxPending
 	}
-	// Events get lost, so a node that an autoscaler has announced for one replica counts for this pod too: if that replica still waits, or
-	// if the announcement came at most maxPending before this pod began to wait. An announcement expires after maxNodeStart, the longest
-	// that a node may take to start.
+	// The pod is stuck unless an autoscaler has announced a node within maxNodeStart, the longest that a node may take to start. Events get
+	// lost, so an announcement for another replica counts too in two cases. Either that replica still waits, or the announcement came no
+	// earlier than maxPending before this pod began to wait.
 	return p.findPod(func(other *replica) bool {
 		announced := scaleUps[other.UID]
 		isRelated := other.Spec.NodeName == "" || announced.After(pending.Add(-maxPending))

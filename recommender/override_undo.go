@@ -13,8 +13,14 @@ import (
 // This file finds the size for `tidemark undo`, which pins a service to what it had before Tidemark's last change. A pin is a size that a
 // person sets by hand, in place of the recommended one.
 //
-// One change may show in the history as several steps, where a step is one change of one resource. For example, a scale-down from 8 to
-// 2 GiB may arrive by way of 4 GiB, and its CPU may arrive minutes after its memory. The undo has to go back before all of those steps.
+// Tidemark makes a change by sending its agents a target, such as "go from 8 to 2 GiB". The history may show that one change as several
+// steps, each of one resource: memory goes to 4 GiB at 10:00 and to 2 GiB at 10:05, and CPU follows at 10:07. The undo has to go back
+// before all three steps, to 8 GiB and the earlier CPU. Undo finds those amounts like this:
+//
+//  1. It matches each step with the target that asked for it, to recognize Tidemark's own steps (withPastTargets).
+//  2. For each resource, it goes back from Tidemark's last step to the first step with the same goal (findResourceUndo).
+//  3. The newest step of any resource marks the last change. The other resources are undone only if their last steps belong to that change
+//     too (belongsTo). If Undo is given a time to go back to, this test is left out.
 
 // PastTarget is a change from the size Current to the size Target, which Tidemark has told its agents, the programs that resize pods, to
 // make.
@@ -77,8 +83,8 @@ type resourceUndo struct {
 }
 
 // belongsTo reports whether the last step of this resource and a later step of another resource are parts of one change. The time alone
-// does not tell: the resources of one target may arrive one after the other, but so may two separate changes. They are one change if the
-// target of the earlier step has already asked for the later step too.
+// does not tell, because two separate changes may also arrive within minutes. They are one change if the target of the earlier step has
+// already asked for the later step. That is, it asked to move the other resource in the same direction, and from the same amount.
 func (u resourceUndo) belongsTo(later resourceUndo) bool {
 	if u.last.Equal(later.last) {
 		return true
@@ -115,9 +121,9 @@ func (f *facts) findResourceUndo(r size.Resource, targets []PastTarget, since ti
 			return found
 		case author != AuthorTidemark && found.last.IsZero():
 			isReplaced = true // Go on, only to find the time of Tidemark's last step.
-		case author != AuthorTidemark:
+		case author != AuthorTidemark: // Somebody else has set the amount from which Tidemark's steps began.
 			return found
-		case isReplaced:
+		case isReplaced: // This is Tidemark's last step, but it is no longer in effect, so there is no amount to restore.
 			return resourceUndo{resource: r, last: step.change.Time, target: targetAt(targets, matches[i].Time)}
 		case found.last.IsZero(): // This is Tidemark's last step.
 			found, goal = resourceUndo{r, step.change.Time, step.from, targetAt(targets, matches[i].Time)}, goalOf(i)

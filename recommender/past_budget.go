@@ -8,12 +8,21 @@ import (
 )
 
 // This file computes the caps on raises of memory. A service with a leak, or with a cache that fills whatever it gets, asks for more after
-// every raise, and would grow until it fills a node. So a service that had 1Gi is raised to at most 8Gi, whatever the cause. Evidence that
-// a cache would produce too, such as usage near the limit, raises it to at most 2Gi until it is OOM-killed.
+// every raise, and would grow until it fills a node. All amounts here are capacities: the memory limit, or else the request.
 //
-// All amounts are capacities: the memory limit, or else the request. The owner's size is the last one that a person chose. History.Signals
-// has the OOM kills and the refusals, which are requests that the service rejected for lack of memory. Both count as kills here. Window is
-// 8 days, and clearance (1.2) is the factor by which a raise has to exceed a capacity that was too small.
+// The caps count from two capacities. The base is what the service had before its present series of raises. The anchor is the last capacity
+// that is trusted, mainly because a person chose it or an OOM kill demanded it. Neither is below the owner's size, the last one that a
+// person chose. There are three caps:
+//
+//   - seriesCap is 8 times the base. It caps raises for kills.
+//   - capWithoutKill is twice the anchor, within seriesCap. It caps raises for evidence that a cache produces too, such as high usage.
+//   - cap is 8 times the anchor, within seriesCap. It caps raises for other evidence, such as thrashing.
+//
+// For example, a person sets 1Gi, which becomes the anchor. A raise for usage to 1.5Gi begins a series with the base 1Gi. Usage alone can
+// now take the service to 2Gi. Then a kill raises it to 2Gi, which becomes the anchor, so usage can take it to 4Gi. The base is still 1Gi,
+// so even further kills take it only to 8Gi.
+//
+// History.Signals has the OOM kills and the refusals, which are requests that the service rejected for lack of memory. Both count as kills.
 
 const (
 	maxGrowth            = 8   // times the capacity before the first raise; more is probably a leak, which needs a person
@@ -115,9 +124,9 @@ func (h *History) replayTime(signal Signal, changes []Change) time.Time {
 	return signal.Time
 }
 
-// cap returns the highest capacity to which memory may be raised for any evidence. The cap of the series is not enough, because a series
-// ends after 8 days. A program that is wrongly configured to use more memory may report that for ever, and would begin one series after
-// another. So the result is also at most eight times the anchor.
+// cap returns the general cap on raises. The cap of the series is not enough for that, because a series ends after 8 days without a kill. A
+// program that is wrongly configured to use more memory may report that for ever, and would begin one series after another. So the result
+// is also at most eight times the anchor.
 func (b *memoryBudget) cap() int64 {
 	return min(b.seriesCap(), b.grownFrom(b.anchor))
 }
@@ -126,7 +135,7 @@ func (b *memoryBudget) cap() int64 {
 func (b *memoryBudget) seriesCap() int64 { return b.grownFrom(b.base) }
 
 // grownFrom returns how far raises may take a capacity: eight times as far, rounded down to a size that the policy allows. If the policy's
-// sizes are so far apart that this leaves no room, one raise is still allowed.
+// sizes are so far apart that this leaves no room, one raise of 20 % (clearance) is still allowed.
 func (b *memoryBudget) grownFrom(capacity int64) int64 {
 	if capacity == 0 {
 		return uncapped
@@ -156,7 +165,9 @@ func (b *memoryBudget) beginSeries(base int64, at time.Time) {
 	}
 }
 
-// addKill adds a kill or a refusal.
+// addKill replays a kill or a refusal. It begins or renews the series, and updates the least capacity that the kills demand. That is 20 %
+// (clearance) above the limit at the kill. If the service was just raised and is killed again within 30 minutes (crashLoopWindow), it is in
+// a crash loop, and needs twice that limit. Both amounts stay within the cap of the series.
 func (b *memoryBudget) addKill(signal Signal) {
 	limit := b.history.MemoryAt(signal)
 	b.beginSeries(max(limit, b.capacity), signal.Time)
@@ -199,12 +210,12 @@ func (b *memoryBudget) addChange(change Change) {
 		b.anchor = min(b.anchor, to)
 	case byRevert:
 		b.anchor = to
-		// The raise has undone a scale-down. A series that began with that scale-down or later has counted from a size that was too small,
-		// and so has one whose cap is below the restored size.
+		// The raise has undone a scale-down. End the series if its base was too small. That is so if the series began with the scale-down
+		// or later, or if its cap is below the restored size.
 		if b.begun.After(b.scaleDown.time.Add(-rolloutTime)) || !b.isWithin(&change, b.seriesCap()) {
 			b.series = series{}
 		}
-	case byKill:
+	case byKill: // The kill has shown that the memory is needed. The time for a crash loop counts anew from the raise.
 		b.anchor = to
 		if b.killedAt > 0 {
 			b.loopUntil = change.Time.Add(crashLoopWindow)
@@ -218,6 +229,7 @@ func (b *memoryBudget) addChange(change Change) {
 	case byOtherFloor: // such as a raise for thrashing or an eviction
 		b.beginSeries(from, change.Time)
 	}
+	// Remember the scale-down from the highest capacity, so that a later raise can be recognized as undoing it.
 	if to < from && from >= b.scaleDown.from {
 		b.scaleDown = resize{change.Time, from, to}
 	}

@@ -13,9 +13,16 @@ import (
 // know why each was made: a raise after an OOM kill counts against the cap, while a size that a person sets starts the count anew. This
 // file finds that cause. All amounts are capacities: the memory limit, or else the request.
 //
-// The fields of the budget b describe the moment just before the change. b.capacity is what the service had, and b.killFloor the least that
-// its OOM kills demanded. b.scaleDown.from is the highest capacity from which it was scaled down in the last 8 days. Raises that follow one
-// another form a series, which may reach eight times b.base, the capacity before the first of them (b.seriesCap).
+// causeOf takes the cause from the change's author and from the reason code that is stored with it. Where those do not tell, guessCause
+// compares the size of the raise with the evidence of that time. For example, a raise from 1Gi to 1.25Gi after a kill at 1Gi was for that
+// kill. A raise to 6Gi is more than the kill explains. Unless other evidence explains it, it is taken for a raise without a cap.
+//
+// The fields of the budget b describe the moment just before the change:
+//
+//   - b.capacity is what the service had, and b.killFloor is the least that its OOM kills demanded.
+//   - b.nearLimitAt and b.thrashedAt are the limits at which its usage last came near the limit, and at which it last thrashed.
+//   - b.scaleDown.from is the highest capacity from which it was scaled down in the last 8 days.
+//   - b.base is the capacity before the present series of raises, or 0. The series may reach eight times that (b.seriesCap).
 
 // changeCause says what a change of the memory capacity means for the caps. It follows from the change's author, and for Tidemark's own
 // changes from the reason code that is stored with them.
@@ -45,7 +52,7 @@ func (b *memoryBudget) causeOf(change *Change) changeCause {
 	case to < b.capacity:
 		return byScaleDown
 	case !b.isWithin(change, b.grownFrom(cmp.Or(b.base, b.capacity))):
-		// The raise went beyond the cap, so something without a cap asked for more than the stored cause did.
+		// The raise went beyond the cap of eight times (grownFrom). So something without a cap asked for more than the stored cause did.
 		return b.guessCause(change)
 	}
 	switch change.MemoryCause {
@@ -72,9 +79,17 @@ func (b *memoryBudget) causeOf(change *Change) changeCause {
 // guessCause returns the cause of a raise whose stored reason code is missing, or does not tell whether a cap applies. It says nothing
 // about the author, which past_author.go has decided.
 //
-// For each kind of evidence at that time, it asks whether that evidence could have led to a raise of this size. The first that fits is the
-// cause: thrashing, an OOM kill, a configured amount of memory or an eviction, high usage, and a recent scale-down. A raise that is larger
-// than all of them would explain must have come from something without a cap.
+// Each kind of evidence leads to raises of only a certain size. The first of these cases that fits decides:
+//
+//  1. The service has thrashed at its capacity, no kill demands more, and the raise is by at most half (thrashingBumpRatio).
+//  2. The raise goes beyond the cap of the series, so it came from something without a cap.
+//  3. The service is in a crash loop. Or a kill demands more, and the raise goes to at most twice that demand.
+//  4. The raise matches a configured amount of memory, or the usage at an eviction.
+//  5. Usage was above 60 % (busyMemory), or is no longer known, and the raise is by at most half (mostHeadroom).
+//  6. The raise goes no higher than the capacity before a recent scale-down.
+//  7. Usage has filled the limit, and the raise goes to at most 1.5 times that usage.
+//
+// A raise that fits none of them must have come from something without a cap.
 func (b *memoryBudget) guessCause(change *Change) changeCause {
 	from, peak := b.capacity, b.history.memoryPeakUntil(change.Time)
 	// isUpTo reports whether the raise went no higher than a need for the given amount would have taken it.

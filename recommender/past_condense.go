@@ -26,16 +26,20 @@ import (
 // affects how the usage of up to a day after it is judged: the pods may still be busy starting, and a scale-down is watched for harm.
 const CondenseAfter = Window + day
 
-// A change may be dropped if the amount falls three times within the 6 days after it. After a failed scale-down, CPU is not lowered for
-// 8 days. So these falls show that the change was not a part of a failed scale-down that later decisions would have to know of.
+// An amount "falls frequently" after a change if it falls three times within the next 6 days. Only then may the change be dropped. The
+// reason is that a failed scale-down keeps CPU from being lowered for 8 days. If CPU was lowered three times soon after a change, that
+// change cannot have been a part of a failed scale-down, so later decisions need not know of it.
 const (
 	frequentFalls       = 3
 	frequentFallsWindow = 6 * day
 )
 
-// Condense returns fewer changes that lead to the same decisions. All given changes must be older than CondenseAfter. It thins out each
-// resource separately, so a change that is kept for one resource may have an outdated amount of another. The last change has all its true
-// amounts.
+// Condense returns fewer changes that lead to the same decisions. All given changes must be older than CondenseAfter.
+//
+// It decides separately for CPU, memory and replicas which changes to keep. Where the change of one resource is dropped, that resource
+// keeps its amount from the last kept change. A Change in which nothing differs any more is left out. For example, CPU goes from 1 to 2
+// cores on Monday, which is dropped, and memory rises on Tuesday, which is kept. Tuesday's Change then still has 1 core. Only the last
+// change always has all its true amounts.
 func Condense(changes []Change) []Change {
 	if len(changes) == 0 {
 		return nil
@@ -64,10 +68,10 @@ func Condense(changes []Change) []Change {
 
 // cpuChangesToKeep marks the changes of CPU that are kept. A change is kept in any of these cases:
 //
-//  1. The request or the limit does not fall frequently after it.
-//  2. It was made for something other than the load, or it is the first change with a cause.
-//  3. The owner's size comes from it, or it sets a new highest limit.
-//  4. It follows a kept raise, up to and including the next fall.
+//  1. The request or the limit does not fall frequently after it (markInfrequentChanges).
+//  2. It was made for something other than the load, or it is the first change with a cause (isNotable).
+//  3. The owner's size comes from it (shapesFinalOwnersSize), or it sets a new highest limit (setsHighestLimit).
+//  4. It follows a kept raise, up to and including the next fall (followsKeptRaise).
 //
 // CPU that is added for a surge of load and taken back afterwards is temporary, and the rest is lasting. Decisions read the changes both
 // with and without the temporary part, so the first case is checked for both.
@@ -93,6 +97,7 @@ func cpuChangesToKeep(changes []Change) []bool {
 			continue
 		}
 		change, cpu, before := &authored[i], lasting[i].cpu(), lasting[i-1].cpu()
+		// A person's change replaces the owner's size, and a raise by an unknown author lifts it.
 		ownersCPUAfter := ownersCPU
 		if rc, ok := byIndex[i]; ok {
 			ownersCPUAfter = nextOwnersCPU(ownersCPU, rc)

@@ -29,8 +29,15 @@ type authorGuesser struct {
 	lastAuthor       Author
 }
 
-// guess returns the likeliest author of a change. rc.author() is AuthorUnknown, or AuthorPerson if the change is a raise that no target
-// explains.
+// guess returns the likeliest author of a change. Before the guess, rc.author() is AuthorUnknown, or AuthorPerson if the change is a raise
+// that no target explains. The first of these cases that applies decides:
+//
+//  1. The targets of that time are unknown, and the change fits the beginning or the end of an override (followsOverride).
+//  2. Memory returns to an earlier capacity that nobody can have wanted (isFallback). New pods got it from their template.
+//  3. The change takes all of Tidemark's changes back (returnsToManifest). That size comes from the template too.
+//  4. Memory is raised again after such pods were OOM-killed (restoresRescue). Tidemark has done that.
+//  5. A raise that no target explains remains a person's.
+//  6. CPU is raised just after a shortage of CPU (guessCPURaise). That is normally Tidemark's.
 func (g *authorGuesser) guess(rc resourceChange) Author {
 	switch {
 	case !rc.change.TargetsKnown && g.followsOverride(rc):
@@ -165,8 +172,11 @@ const (
 	clockSkew = 10 * time.Second
 )
 
-// followsOverride reports whether a change looks like one for an override. That is a change towards the amount of a pin of that time and no
-// further, a raise to a minimum within its hours, or the return to the amount from before an override.
+// followsOverride reports whether a change looks like one for an override. There are three such changes:
+//
+//   - The amount returns to what it was before the override.
+//   - The amount moves towards a pin of that time, and no further.
+//   - The amount is raised to one of the policy's minimums for certain hours (MinHours), within those hours.
 func (g *authorGuesser) followsOverride(rc resourceChange) bool {
 	change := rc.resize()
 	// A return to the earlier amount is the end of the override, unless a pin still lasts. Then it is an urgent raise or a person's change.
@@ -191,8 +201,9 @@ func (g *authorGuesser) followsOverride(rc resourceChange) bool {
 	// A change may be applied late, and is dated by another clock. So it may lie a little after or before the hours of a minimum.
 	times := []time.Time{change.time.Add(-lateResize), change.time, change.time.Add(resizeTime)}
 	return slices.ContainsFunc(g.policy.MinHours, func(m Minimum) bool {
-		// The raise has to reach the minimum, and go no further. The minimum may have been added to the policy after the change. If any
-		// raise within its hours were attributed to it, that raise would be reverted when the hours end.
+		// The raise has to reach the minimum, or the policy's maximum if that is lower, and go no further. Lying within the hours is not
+		// enough, because the minimum may have been added to the policy after the raise. An unrelated raise would then be attributed to the
+		// minimum, and be reverted when the hours end.
 		amount := m.Size.Get(rc.resource)
 		reachesMinimum := change.to >= min(amount, g.policy.bounds().high.Get(rc.resource))
 		return reachesMinimum && raisesTo(amount) && slices.ContainsFunc(times, m.Hours.Contain)

@@ -14,18 +14,25 @@ import (
 // was OOM-killed, and whether it was still starting. This file walks through the slots, the changes of size and the signals (OOM kills and
 // requests rejected for lack of memory) together, and yields runs of consecutive slots with that state.
 
-// A service is taken to be busy starting for half an hour, and then for as long as CPU is at its limit, but not for more than a day.
-// If that CPU counted as load, the service would be resized for it, which may restart it and cause the next peak. Times are in seconds.
+// A program often uses much CPU while it starts. If that CPU counted as load, the service would be resized for it, which may restart it and
+// cause the next peak. So the walk marks the slots in which the service is starting:
+//
+//   - A start is an OOM kill (passEvents), or a change that restarts the replicas or starts a stopped service (noteStart).
+//   - The service counts as starting for the next half hour (minStartTime).
+//   - After that, it counts as starting for as long as its CPU stays at the limit, but for at most a day (isStillStarting).
+//
+// For example, a service restarts at 10:00, and is throttled until 10:50. The five slots from 10:00 to 10:50 count as starting. If it is
+// throttled again at 11:30, that is load. These times are in seconds.
 const (
 	minStartTime = int64(StartTime / time.Second)
 	maxStartTime = 24 * 60 * 60
 )
 
-// shortRun is the longest run of a job whose start counts as load. If the first half hour of such a job were ignored, little of its usage
-// would be left. Counting it is safe, because the job starts anyway, and not because it was resized.
+// shortRun is the longest time for which a job may run if its start is to count as load. If the first half hour of such a job were ignored,
+// little of its usage would be left. Counting it is safe, because the job starts anyway, and not because it was resized.
 const shortRun = 2 * time.Hour
 
-// slotRun describes a service during some consecutive slots.
+// slotRun describes a service during a run of slots, which are consecutive slots with the same state. It is unrelated to a job's run.
 type slotRun struct {
 	cpuLimit        int64 // the CPU limit at the end: the request if limits are unknown, and 0 if there is none
 	mostCPU         int64 // the highest CPU usage that is plausible for a replica of this size: 1.1 times its limit or request
@@ -107,7 +114,8 @@ func (t *timeline) isStillStarting(slot *Slot) bool {
 	case slot.Start >= t.lastStart+maxStartTime:
 		return false
 	default:
-		// A start takes this long only if a CPU limit slows it down. Two slots with more usage than the service's CPU rule that out.
+		// A start takes this long only if a CPU limit slows it down. If two slots show more usage than the service's size allows (mostCPU),
+		// no limit is in effect, so the usage is load.
 		return t.slotsAboveCapacity < 2
 	}
 }
@@ -167,9 +175,11 @@ func (t *timeline) noteStart(change *Change) {
 	t.afterRaise = change.capacity(size.CPU) > t.current.capacity(size.CPU)
 }
 
-// isInPlace reports whether the next change is known to have restarted nothing. That is true of temporary CPU, which is added for a surge
-// of load and given back afterwards. For pods with a CPU limit, each slot also says whether a replica was starting. A change of such pods
-// was in place if neither of the two slots from the change on says so.
+// isInPlace reports whether the next change is known to have restarted nothing. That is known in two cases:
+//
+//   - The change adds or takes back temporary CPU, which is for a surge of load, and leaves the memory request alone.
+//   - The pods have a CPU limit, so each slot says whether a replica was starting (Slot.Starting). Neither the slot of the change nor the
+//     next one says so.
 func (t *timeline) isInPlace(change *Change) bool {
 	isTemporary := change.LastingCPU != CPU{} || change.CPUCause == reason.CPUGivenBack
 	if isTemporary && change.Size.MemoryBytes == t.current.Size.MemoryBytes {

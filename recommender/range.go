@@ -10,9 +10,11 @@ import (
 // This file keeps sizes within Policy.MemoryPerCoreRange, for platforms that accept only certain ratios of memory to CPU. With a range of
 // 1Gi to 4Gi for each core, a service that needs 8Gi and 1 core gets 2 cores.
 
-// leastForMemoryPerCore returns the amount that CPU or memory must have to keep their ratio within the range. An amount is 0 if the
-// recommended one is enough. The argument small marks the resources whose recommended change is too small to be worth a resize. Those will
-// keep their present amounts, so the ratio is computed from these. allowed has the policy's minimum and maximum.
+// leastForMemoryPerCore returns the amount that CPU or memory must have to keep their ratio within the range. An amount is 0 if no raise is
+// needed. allowed has the policy's minimum and maximum.
+//
+// The ratio is computed from the size that the service will have. That is d.Recommended, except for the resources that small marks. Their
+// recommended change is too small to be worth a resize, so they will keep their present amounts.
 func (d *draft) leastForMemoryPerCore(small [3]bool, allowed sizeRange) (least size.Size) {
 	perCore, next := d.policy.MemoryPerCoreRange, d.Recommended
 	for _, r := range size.Resources {
@@ -42,9 +44,11 @@ func (d *draft) leastForMemoryPerCore(small [3]bool, allowed sizeRange) (least s
 	return least
 }
 
-// holdForMemoryPerCore takes the size that is about to be applied, and returns it without a scale-down that would leave the range. That
-// happens when CPU and memory should both change, but one of them has to wait, as during a cool-down. The platform would then undo the
-// scale-down of the other. So that one waits too, and reports the same reason (d.heldBy).
+// holdForMemoryPerCore takes the size that is about to be applied, and returns it without a scale-down that would leave the range.
+//
+// For example, a service should go from 2 cores and 8Gi to 1 core and 4Gi, but memory has to wait for a cool-down. 1 core with 8Gi is
+// outside the range above, so the platform would undo the scale-down of CPU. So CPU waits too, and reports the same reason as memory.
+// d.heldBy has the reason why each resource waits.
 func (d *draft) holdForMemoryPerCore(target size.Size) size.Size {
 	perCore := d.policy.MemoryPerCoreRange
 	if perCore == [2]int64{} || target.CPUMillis == 0 {

@@ -16,12 +16,23 @@ import (
 // kill. For example, a need of 730Mi becomes 768Mi under a policy with steps of 128Mi. A service that has 800Mi keeps that if the policy
 // makes no changes of less than 10 %.
 //
-// A pin is a size that a person has set by hand. Temporary CPU is added for a surge of load and given back afterwards, and the lasting size
-// is the size without it. A request that "follows the load" is resized often and in place, to track the recent usage.
+// A decision is built up in a draft, which has these sizes:
+//
+//   - d.Current is what the service has now. It may include temporary CPU, which is added for a surge of load and given back afterwards.
+//   - d.lastingSize() is the same without the temporary CPU.
+//   - d.ruleNeed is what the rule alone asks for, and d.Need is that raised to the floors.
+//   - d.Recommended is the result of this stage. Whether it may be applied now is decided later.
+//
+// A pin is a size that a person has set by hand. A request that "follows the load" is resized often and in place, to track the recent
+// usage.
 
-// fitNeed sets the recommended size. It rounds the need to the policy's steps, within the policy's bounds. It then corrects each resource
-// in two cases: the ratio of memory to CPU would leave the policy's range, or the change is too small to be worth a resize. Last, it sets
-// the recommended limits, and records the cause of each change (d.Adjustments) and the explanations for people.
+// fitNeed sets the recommended size. It first rounds the need to the policy's steps, within the policy's bounds (fit). Then it does this
+// for each resource:
+//
+//  1. If the ratio of memory to CPU would leave the policy's range, it raises the amount (least). Otherwise, if the change is too small to
+//     be worth a resize, it keeps the current amount (small).
+//  2. It sets the limit that goes with the amount, and records the cause of the change for programs (d.Adjustments).
+//  3. It explains the amount to people. d.Reasons gets the reasons for it, and d.Steps the calculation, line by line.
 func (d *draft) fitNeed() {
 	allowed := d.policy.bounds()
 	if d.ruleNeed.MaxReplicas > 0 {
@@ -54,14 +65,14 @@ func (d *draft) fitNeed() {
 		if minimum := allowed.low.Get(r); minimum > d.Need.Get(r) && d.Recommended.Get(r) >= minimum {
 			d.listFloor(r, minimum, Reason{reason.PolicySize, d.policy.describeMin(r, minimum)}, time.Time{})
 		}
-		// Here a step is the rule's calculation for this resource, in words. It is the reason for a change that no floor has explained.
+		// This Step is no step of rounding, but the rule's calculation in words. It is the reason for a change that no floor has explained.
 		if step := d.step(r); step != nil {
 			if !d.explained[r] && d.Recommended.Get(r) != d.Current.Get(r) {
 				d.addReason(r, d.ruleCause(r), step.Text)
 			} else {
 				d.explainByUsage(r, step)
 			}
-			d.conclude(r)
+			d.conclude(r) // End the calculation with the recommended amount.
 			unit := [...]string{"cpu_millis", "memory_bytes", "replicas"}[r]
 			step.Values = append(step.Values,
 				Value{"needed_" + unit, float64(d.Need.Get(r))}, Value{"recommended_" + unit, float64(d.Recommended.Get(r))})
@@ -80,9 +91,9 @@ func (d *draft) fitNeed() {
 // fineBelowSteps says when a request counts as small: below four steps, rounding it up to the next step may add a quarter or more.
 const fineBelowSteps = 4
 
-// policyForNeed returns the policy by which the need is rounded. That has fine steps if the CPU request falls to only a few ordinary steps.
-// A sidecar that needs 15m would otherwise keep 50m. If the limit falls with the request, the ordinary steps stay, because the extra CPU
-// then protects against throttling.
+// policyForNeed returns the policy by which the need is rounded. If the CPU request falls to only a few ordinary steps, that is a copy with
+// the finer Policy.FineStep. With steps of 50m, a sidecar that needs 15m would otherwise keep 50m. The ordinary steps stay if a change of
+// CPU may change memory too. They also stay if the limit falls with the request, because the extra CPU then protects against throttling.
 func (d *draft) policyForNeed() *Policy {
 	p, need := d.policy, d.Need.CPUMillis
 	isSmall := need < d.lastingCPU.RequestMillis && need < fineBelowSteps*p.Step.CPUMillis
@@ -169,6 +180,8 @@ func (d *draft) adjustment(r size.Resource) Adjustment {
 		return Adjustment{}
 	}
 	a := Adjustment{Cause: d.ruleCause(r), Temporary: d.isTemporary(r)}
+	// Three floors may be the cause of a raise, in this order: one that cannot wait, the one that sets the request, and one that raises the
+	// limit.
 	urgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent })
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
 	if floor := cmp.Or(urgent, deciding, d.limitFloor(r)); floor != nil && d.raises(r) {
@@ -195,6 +208,7 @@ func (d *draft) givesCPUBack() bool {
 func (d *draft) overrideCause(r size.Resource) string {
 	// If the policy couples CPU and memory, a pin or a minimum for one of them is also the cause of the change of the other.
 	moving := d.policy.movingWith(r)
+	// A pin or a minimum has ended, and the resource returns to its earlier amount.
 	if i := slices.IndexFunc(moving, d.isReverting); i >= 0 && !d.isUrgent(r) {
 		return d.endCode(moving[i])
 	}
@@ -204,6 +218,7 @@ func (d *draft) overrideCause(r size.Resource) string {
 		}
 		return ""
 	}
+	// A raise is for a pin or a minimum if the floor that sets the amount comes from one.
 	for _, other := range moving {
 		floor := d.highestFloor(other, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
 		switch {

@@ -16,8 +16,18 @@ import (
 // that time. Unlike a recording of usage alone, the history has the sizes, OOM kills and throttling that really happened. Simulated changes
 // take effect at once.
 //
-// Usage comes in slots of ten minutes, with the amounts of the busiest replica. A signal is an OOM kill, or a request that the service
-// rejected for lack of memory. An incident is another event that shows a shortage, such as an eviction.
+// Actual scores what really happened after that time, and Play scores a simulation of it. Play keeps two histories. Fork.Past is the real
+// one, and is only read. The simulated one is in a branch, and the policy decides from that:
+//
+//  1. Fork.branch copies the real history up to the fork, and queues the real events from after it.
+//  2. playSignals repeats each queued event at its time, unless the simulated size would have prevented it.
+//  3. playSlot adds each real slot of usage, adapted to the simulated size. A lower limit may cause new throttling or a new OOM kill.
+//
+// For example, the real service was OOM-killed at 1Gi. If the simulated one has 2Gi by then, that kill is dropped. With 1Gi or less, it is
+// killed too. With 512Mi, it is also killed when the real usage rises to 800Mi.
+//
+// A slot is ten minutes of usage, with the amounts of the busiest replica. The events are signals and incidents. A signal is an OOM kill,
+// or a request that the service rejected for lack of memory. An incident is any other sign of a shortage, such as an eviction.
 type Fork struct {
 	Past *recommender.History // It must have at least one size in Changes. The first size also counts for the usage before it.
 	At   time.Time            // the start of a slot
@@ -150,7 +160,8 @@ func (f Fork) branch() *branch {
 			b.signals = append(b.signals, recordedSignal{incident.Time, func() bool { return b.repeatCPU(incident) }})
 			continue
 		}
-		// The remaining incidents go through add too, so each is wrapped in a signal. Without an amount, add looks up the real limit.
+		// These are incidents about memory, or from before the fork. add needs a signal for their time and their limit, so each gets one.
+		// If that signal has no limit, add looks up the real limit of that time.
 		signal := recommender.Signal{Time: incident.Time}
 		if incident.Kind != recommender.IncidentThrashing { // Only for thrashing is the incident's MemoryBytes a limit.
 			add(signal, func(recommender.Signal) { h.Incidents = append(h.Incidents, incident) })
@@ -242,6 +253,7 @@ func (b *branch) playSlot(slot recommender.Slot, actual *Point) {
 	slot.CPUMillis, slot.MemoryBytes = int64(float64(slot.CPUMillis)/growth), int64(float64(slot.MemoryBytes)/growth)
 	slot.CPUPeakMillis = int64(float64(slot.CPUPeakMillis) / growth)
 	slot.CPUReplicas, slot.MemoryReplicas = int32(math.Round(float64(slot.CPUReplicas)*growth)), int32(math.Round(float64(slot.MemoryReplicas)*growth))
+	// With more CPU than the real service had, the recorded throttling is taken not to happen.
 	if point.capacity(size.CPU) > actual.capacity(size.CPU) {
 		slot.ThrottledSeconds = 0
 	}

@@ -157,13 +157,21 @@ func (s *Service) firstSize(until int64) size.Size {
 	return first
 }
 
-// replay is the state of one simulated service.
+// replay is the state of one simulated service. Times are Unix times. These methods drive it:
+//
+//   - playSample adds the usage of one sample to the history that the recommender reads.
+//   - advance lets time pass, and calls evaluate every ten minutes. An OOM kill or a shortage of CPU calls evaluate at once.
+//   - evaluate asks for a size, stores it in wanted, and starts the change to it (startChange).
+//   - finishChanges applies the change when its delay has passed. Only temporary CPU skips that delay (resizeCPUInPlace).
+//
+// For example, an evaluation at 10:00 wants 2Gi. That target becomes change, and is due at 10:05. An OOM kill at 10:02 leads to an
+// evaluation that wants 3Gi. That target becomes waiting. At 10:05 the service gets 2Gi, and the change to 3Gi starts, due at 10:10.
 type replay struct {
 	sizing          func(*recommender.History) target
 	throttlingKnown bool // false if Service.Behave may limit the CPU usage without the replay seeing any throttling
 	detector        recommender.CPUDetector
 	signalled       bool  // the detector has reported a shortage of CPU since the last evaluation
-	restarted       int64 // the time of the last change that was not made in place
+	restarted       int64 // the time of the last change that has not skipped the delay; see started
 	history         recommender.History
 	minutes         []float64 // the highest CPU usage in each minute of the newest slot, for the minutes with a sample
 	minute          int64     // the last of those minutes, counted from 1970
@@ -270,6 +278,7 @@ func (r *replay) finishChanges(until int64) {
 	}
 }
 
+// resize applies a target now. Unlike record alone, it also notes a restart, which only Service.Behave is told of.
 func (r *replay) resize(now int64, to target) {
 	r.record(now, to)
 	r.restarted = now
@@ -339,8 +348,8 @@ func (r *replay) addToSlot(slot *recommender.Slot, sample Sample) {
 		sorted := append(buffer[:0], r.minutes...)
 		slices.Sort(sorted)
 		median := sorted[len(sorted)/2]
-		// Of two values in the middle, the higher one counts. But a longer sample is a mean over minutes that vary too, so the true median
-		// of the minutes lies between the two.
+		// For samples of up to a minute, the higher of two values in the middle counts. A longer sample is a mean over minutes that differ,
+		// so the true median of the minutes lies between those two values.
 		if sample.Seconds > 60 {
 			median = (median + sorted[(len(sorted)-1)/2]) / 2
 		}
@@ -366,8 +375,8 @@ type servedCPU struct {
 }
 
 // serveCPU plays a sample under a CPU limit. It calls advance to let time pass in steps of 30 seconds. After each step the detector may
-// report a shortage, which leads to an evaluation at the start of the next step. For the last step, that is in the next sample, because
-// this sample is judged by the size at its end.
+// report a shortage, which leads to an evaluation at the start of the next step. A shortage in the last step is evaluated only in the next
+// sample. This sample is judged by the size at its end, and must not profit from a raise that came too late for it.
 func (r *replay) serveCPU(sample Sample, advance func(until int64)) (served servedCPU) {
 	h := &r.history
 	for from := sample.Time - sample.Seconds; from < sample.Time; from += signalSeconds {

@@ -69,6 +69,10 @@ type Match struct {
 }
 
 // Matcher goes through the steps of one resource in their order. A copy can go on from where the original has got to.
+//
+// It remembers two targets, so that an old target does not explain an unrelated step. Suppose that the target of 10:00 asks to go from 2 to
+// 4 GiB. A step to 3 GiB has followed that target, and older targets then normally explain nothing any more. A further step to 4 GiB has
+// also reached it. From then on, the target can explain only a repetition of the raise (isSpent).
 type Matcher struct {
 	Resource size.Resource
 
@@ -86,8 +90,12 @@ func (m *Matcher) Next(step Step, targets Targets) Match {
 // Skip notes a step that no target can have asked for.
 func (m *Matcher) Skip() { m.last = Match{} }
 
-// match tries four explanations for a step, in this order: a target that was sent to agents, an agent that takes temporary CPU back, an
-// agent that undoes a withdrawn scale-down, and a recommendation that a person has applied.
+// match tries these explanations for a step, and takes the first that fits:
+//
+//  1. The step follows a target that was sent to agents, judged by the step's time (findAgentTarget) or by its arrival (findByArrival).
+//  2. An agent takes temporary CPU back without a target (reclaimsTemporaryCPU).
+//  3. An agent undoes a scale-down that was withdrawn (undoesWithdrawn).
+//  4. A person has applied a recommended scale-down (findRecommended).
 func (m *Matcher) match(step Step, targets Targets) Match {
 	if m.same(step.From, step.To) && !step.ByOwner {
 		return m.last // The size has not really changed. A source has only converted or rounded it differently.
@@ -116,8 +124,9 @@ func (m *Matcher) match(step Step, targets Targets) Match {
 	return Match{}
 }
 
-// findAgentTarget returns the target for agents that a step has followed, or nil. It looks first for an open target that the step reaches,
-// then for one that it approaches, and last for an older target that a person may have applied.
+// findAgentTarget returns the target for agents that a step has followed, or nil. A target is open if an agent may have been applying it at
+// the time of the step. The function looks first for an open target whose amount the step reaches, and then for one that the step
+// approaches. Last, it looks for an older target that a person may have applied.
 func (m *Matcher) findAgentTarget(step Step, targets []Target) *Target {
 	open := m.findOpen(step, targets)
 	for _, t := range open {
@@ -171,8 +180,13 @@ func (m *Matcher) findByArrival(step Step, targets []Target) *Target {
 	return nil
 }
 
-// findOpen returns the open targets, which are those that an agent may have been applying at the time of a step, the likeliest first. They
-// are the targets that were in force in the hour before the step, newest first, and then those from the ten minutes after it.
+// findOpen returns the open targets, which are those that an agent may have been applying at the time of a step, the likeliest first. For a
+// step at 12:00, these are:
+//
+//  1. The targets that were in force at some time from 11:00 to 12:00 (lateStep), newest first. An agent may be slow.
+//  2. The targets up to 12:10 (EarlyStep) that start from the amount that the step leaves. The source's clock may be behind.
+//
+// It then drops the targets that ask for no change, and those that earlier steps have finished with.
 func (m *Matcher) findOpen(step Step, targets []Target) (open []*Target) {
 	after := func(d time.Duration) int { return indexAfter(targets, step.Time.Add(d)) }
 	next, first := after(0), after(-lateStep)-1
@@ -183,9 +197,9 @@ func (m *Matcher) findOpen(step Step, targets []Target) (open []*Target) {
 		open = append(open, &targets[k])
 	}
 	for k, end := next, after(EarlyStep); k < end; k++ {
-		// These targets are dated shortly after the step, and may explain it if the source's clock is slow. But if the step was undone
-		// before the target's time, the target probably belongs to a later change from the same size. A raise is exempt from that: under a
-		// slow clock, both the raise for a short surge and its undoing are dated before the target that asked for the raise.
+		// Suppose that a step lowers the amount at 12:00, and is undone at 12:03. A target of 12:05 then probably belongs to a later change
+		// from the same size, and not to this step. A raise is exempt from that rule. If the source's clock is behind, both the raise for a
+		// short surge and its undoing are dated before the target that asked for the raise.
 		isAfterReturn := !step.Undone.IsZero() && targets[k].Time.After(step.Undone)
 		if isAfterReturn && !step.To.Exceeds(step.From) {
 			break
@@ -292,8 +306,9 @@ func (m *Matcher) addsOwnLimit(step Step, t *Target) bool {
 	return step.To.Limit > m.roundedUp(max(step.From.Limit, t.Goal.Limit, int64(scaled)))+m.slack()
 }
 
-// lastingPart returns what is left of the amount got without its temporary CPU, where t is the target that the service has followed. It
-// returns zero if nothing is temporary. That includes a raise whose whole goal is lasting, even if the platform has rounded it up.
+// lastingPart returns the lasting part of got, the amount that the service got by following the target t. For example, t asks for 3 cores,
+// of which 1 is lasting. If the service got 2 cores, the result is 1 core. The result is zero if nothing is temporary. That includes a
+// raise whose whole goal is lasting, even if the platform has rounded it up.
 func (m *Matcher) lastingPart(t *Target, got Amount) Amount {
 	part := t.Lasting.AtMost(got)
 	isLastingRaise := t.Lasting == t.Goal && t.Goal.Exceeds(t.Current)

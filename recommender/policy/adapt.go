@@ -17,8 +17,15 @@ import (
 // owns the service adapt it with annotations or labels, such as tidemark.dev/mode or tidemark.dev/min-memory. Each of those is a setting.
 // This file applies a team's settings to a copy of the central policy, as far as the central policy's field `teams` allows.
 //
-// A setting on the workload wins over one on its namespace. The settings are sorted so that the winner comes first, and each ends with an
-// Outcome, which is empty until then. A team can also opt out of all resizes, which no policy has to allow.
+// For example, a namespace sets min-memory to 1Gi, a workload in it sets 8Gi, and the central policy lets teams reserve up to 4Gi. The
+// workload's setting wins, and the service gets a minimum of 4Gi. Each setting ends with an Outcome, which is empty until then. Here that
+// is TeamCut for the workload's setting, and TeamOverridden for the namespace's. Set.adapt does this:
+//
+//  1. It reads the settings, sorted so that those of the workload come before those of the namespace (readSettings).
+//  2. It sets aside those that are unknown, or that teams may not use (checkRights).
+//  3. It applies the others, one kind at a time. For each field of the policy, the first setting that succeeds wins (apply).
+//
+// A team can also opt out of all resizes, which no policy has to allow.
 
 // adaptation is the policy of one service, with what its team has set.
 type adaptation struct {
@@ -51,6 +58,7 @@ func (s *Set) adapt(service, container string, labels map[string]string) adaptat
 	a.apply(a.setMode, "mode")
 	a.apply(a.setDisruption, "disruption")
 	a.applyOptOut(a.policy)
+	// Central gets the policy that the service would have without its team's settings.
 	a.unbounded, a.policy.Central = *a.policy, a.withoutSettings().policy
 	a.rejectCrossedBounds()
 	a.apply(a.setBound, "min", "max")
@@ -107,7 +115,9 @@ func (a *adaptation) checkRights() {
 	}
 }
 
-// apply calls set for each setting of some kinds that no other setting overrides. A setting that fails changes nothing.
+// apply goes through the settings of the given kinds that have no Outcome yet, and calls set to write each into a.policy. One setting may
+// be for several fields, as mode is for mode.cpu and mode.memory. It is skipped only if other settings have won all of its fields. If it
+// succeeds, it wins the remaining ones (a.setBy). If it fails, it changes nothing.
 func (a *adaptation) apply(set func(*setting) error, kinds ...string) {
 	for _, s := range a.settings {
 		if s.Outcome != "" || !slices.Contains(kinds, s.kind()) {
@@ -138,7 +148,7 @@ func (a *adaptation) winnerOver(s *setting, field string) *setting {
 		return winner
 	}
 	// Suppose that a workload names a policy with `disruption: none`, and its namespace sets another disruption. The workload's choice
-	// wins, as its rank is lower, but only for the fields that the named policy itself sets.
+	// wins, because a lower rank means a higher precedence. But it wins only the fields that the named policy itself sets.
 	if naming := a.setBy["policy"]; naming != nil && naming.rank() < s.rank() {
 		if a.base != a.central && a.set.writes(a.base, field) {
 			return naming
@@ -157,8 +167,8 @@ func (a *adaptation) winnerOver(s *setting, field string) *setting {
 	return nil
 }
 
-// writes reports whether a policy in the file sets a field itself, and does not only inherit it. Set.gives answers that for all fields but
-// rule: the file's positions are recorded for the rule's parameters, so those are asked instead.
+// writes reports whether a policy in the file sets a field itself, and does not only inherit it. Set.gives answers the same question, but
+// not for the field rule, because it knows only the rule's parameters. So the rule counts as set if any of its parameters is.
 func (s *Set) writes(e *entry, field string) bool {
 	if field != "rule" {
 		return s.gives(e, field)

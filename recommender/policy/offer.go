@@ -11,11 +11,17 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// The platform can offer policies to teams, in the field teams.policies. A team chooses one with the annotation tidemark.dev/policy. This
-// file applies such an offer: the fields that it spells out replace those of the central policy, which is the one that selects the service.
+// The platform writes the policy file, and the policy in it that selects a service is the central policy. Its field teams.policies lists
+// other policies that the service's team may choose, with the annotation tidemark.dev/policy. This file applies such a chosen policy, which
+// the code calls the offer. a.central is the central policy, and a.policy is a copy of it, which setPolicy changes in this order:
 //
-// In an adaptation, a.central is the central policy, and a.policy the copy that is being changed. The central policy's field teams.up_to
-// limits what a team can get. Set.gives reports whether a policy spells a field out, and does not only inherit it from the defaults.
+//  1. The fields that the chosen policy sets itself replace those of the central policy (layOver). Set.gives tells which those are.
+//  2. Minimums are lowered to the most that teams may ask for, which is the central policy's teams.up_to (cutMinimums).
+//  3. The minimums and maximums that the central policy sets itself are enforced again (keepOwnBounds).
+//  4. The choice is rejected if the result contradicts itself or reserves too much. Otherwise modes and disruption are cut to teams.up_to.
+//
+// For example, the central policy sets a maximum of 16Gi, and lets teams reserve 4Gi. The chosen policy sets a range of 8Gi to 32Gi. The
+// service gets a range of 4Gi to 16Gi.
 
 // setPolicy applies the annotation s, which names a policy. It copies that policy's fields into a.policy, and cuts them to what teams may
 // have. It fails if the result contradicts itself, and the caller then restores a.policy.
@@ -29,7 +35,7 @@ func (a *adaptation) setPolicy(s *setting) error {
 	offer := a.set.byName[s.text()]
 	a.set.layOver(a.policy, offer)
 	a.cutMinimums(s)
-	setBuiltInMax(a.set.places, offer.path, a.policy)
+	setBuiltInMax(a.set.places, offer.path, a.policy) // A built-in maximum has to stay above the new minimum.
 	a.keepOwnBounds()
 	if !fitsTogether(a.policy, func(c checker) { c.checkBounds() }, checker.checkSizes, checker.checkMinHours) {
 		return fmt.Errorf("the sizes of %s are outside the bounds that your platform has for this workload: choose another policy", s.text())
@@ -53,8 +59,9 @@ func (a *adaptation) setPolicy(s *setting) error {
 func (s *Set) layOver(p *recommender.Policy, offer *entry) {
 	offered := offer.policy
 	p.Name, p.Rule = offered.Name, s.layRuleOver(p, offer)
-	offered.Rule = p.Rule // Both then have the same fields.
-	// Both lists have the same fields in the same order, so one index serves both.
+	offered.Rule = p.Rule // The parameters of the rule are fields too, and the loop needs the same fields in both policies.
+	// leaves lists the fields of a policy, each with a pointer to its variable. The lists of both policies are in the same order, so one
+	// index serves both.
 	from := leaves("", policyFields(&offered))
 	for i, field := range leaves("", policyFields(p)) {
 		switch {

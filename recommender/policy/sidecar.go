@@ -13,10 +13,14 @@ import (
 // ForSidecar returns the policy of a sidecar, which is any container beside a workload's main one. The argument container is the sidecar's
 // name. service and labels are those of the main container, whose name is in the label tidemark.dev/main-container.
 //
-// The sidecar inherits from the main container's policy what may be changed, and when. It does not inherit the rule (the method of sizing),
-// the minimums or the maximums, because those were written for another program. They come from the first policy that lists the sidecar
-// under containers. Without such a policy they are built in, and no limit of the sidecar is lowered. A sidecar never changes the number of
-// replicas.
+// The result is put together in two steps:
+//
+//  1. It starts from the first policy that lists the sidecar under containers, which the code calls named. Without one it starts from the
+//     built-in values, and no limit of the sidecar is lowered.
+//  2. The fields that say what may be changed, and when, come from the main container's policy, unless named sets them (inherited).
+//
+// The rule (the method of sizing), the minimums and the maximums of the main container are not inherited, because they were written for
+// another program. A sidecar never changes the number of replicas.
 func (s *Set) ForSidecar(service, container string, labels map[string]string) *recommender.Policy {
 	adapted := s.adapt(service, mainContainerIn(labels), labels)
 	p := s.forSidecar(&adapted, service, container, labels)

@@ -14,8 +14,12 @@ import (
 // A team can narrow the range of its service's sizes with settings such as tidemark.dev/min-memory and tidemark.dev/max-cpu. This file
 // applies those, within the bounds that the platform has written in the policy file.
 //
-// A setting is one such annotation, and its origin is the object that carries it: the workload, its pods or its namespace. In an
-// adaptation, a.policy is the policy that is being changed, and a.unbounded the same before any of the team's minimums and maximums. A
+// For example, the policy allows 1Gi to 16Gi, and its field teams.up_to.min lets teams reserve 4Gi. A team that asks for a minimum of 8Gi
+// gets 4Gi, and one that asks for a maximum of 32Gi gets 16Gi (grant). Such a setting is cut, but still applies. A setting is rejected if
+// it cannot be read, if the same object has an opposite bound that contradicts it, or if it leaves no size that teams may have.
+//
+// A setting's origin is the object that carries it: the workload, its pods or its namespace. a.policy is the policy that is being changed,
+// and a.unbounded is the same before any of the team's minimums and maximums. a.setBy has the settings that have been applied, by field. A
 // maximum of 0 means none.
 
 // rejectCrossedBounds rejects a minimum and a maximum on the same object if the minimum is higher. Either may have the typo, so neither
@@ -85,10 +89,11 @@ func (a *adaptation) setBound(s *setting) error {
 }
 
 // reservesTooMuch reports whether the team's settings have pushed the smallest size of the policy above teams.up_to.min, the highest
-// minimum that teams may set. It is false if the earlier policy had no size that small either.
+// minimum that teams may set. earlier is the policy without those settings. If its smallest size was above that bound too, the team is not
+// the cause, and the result is false.
 //
-// That can happen although each minimum is within its bound. In a list of fixed sizes, the next size may be much larger. With a fixed
-// amount of memory for each core, more memory brings more CPU with it.
+// The smallest size can exceed the bound although each minimum is within it. If the policy has the fixed sizes 2Gi and 16Gi, a minimum of
+// 3Gi reserves 16Gi. And with a fixed amount of memory for each core, more memory brings more CPU with it.
 func (a *adaptation) reservesTooMuch(earlier recommender.Policy) bool {
 	// Use teams.up_to.min as the maximum, and see whether the policy still allows any size.
 	hasSmallSize := func(p recommender.Policy) bool {
@@ -142,8 +147,8 @@ func (a *adaptation) parseBound(s *setting) (r size.Resource, amount int64, err 
 }
 
 // parseCPU reads a team's amount of CPU. 100 cores or more are an error, since "500" nearly always means 500m. Merely cutting such a
-// minimum to the policy's maximum would give the service the most that it can get. They are accepted if the platform has written a maximum
-// that allows them, as opposed to the built-in one (SoftMax).
+// minimum to the policy's maximum would give the service the most that it can get. So many cores are accepted only if the platform has
+// written a maximum that allows them. SoftMax says that it has written none, and that the maximum is the built-in one.
 func (a *adaptation) parseCPU(text string) (int64, error) {
 	if a.unbounded.SoftMax[size.CPU] {
 		return ParseCPU(text)

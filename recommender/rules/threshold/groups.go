@@ -16,7 +16,11 @@ import (
 // group gets or loses a replica.
 //
 // Replicas are added when usage has stayed above the upper threshold (Max) for the whole window, the last few slots of ten minutes. One is
-// removed when usage has stayed below the lower threshold (Min). The type use holds one resource's thresholds and its usage in the window.
+// removed when usage has stayed below the lower threshold (Min). The type load has the usage of the base and its groups. Its fields cpu and
+// memory each hold the two thresholds, and the lowest and highest usage in the window as a share of the requests.
+//
+// For example, the base has 3 replicas of 4 cores, which use at least 12 cores in every slot. With a Max of 80 %, that load needs 15 cores.
+// If the first template has 2 cores, its group gets 2 replicas. When the load falls below Min, they are removed one at a time.
 
 // NextGroupChange implements recommender.GroupRule. It adds replicas to the first template that is below its maximum, or removes one from
 // the last group that has any.
@@ -77,6 +81,7 @@ func firstBelowMaximum(h *recommender.History, groups recommender.Groups, names 
 func (l load) addReplicas(h *recommender.History, template recommender.Template, u use, why string) recommender.GroupNeed {
 	replica := size.Size{CPUMillis: cmp.Or(template.CPUMillis, h.Current.CPUMillis), MemoryBytes: cmp.Or(template.MemoryBytes, h.Current.MemoryBytes)}
 	current := h.GroupReplicas(template.Name)
+	// Count what the base and its groups have in replicas of the template: 12 cores are 6 replicas of 2 cores.
 	added := u.missingReplicas(h, float64(l.capacity.Get(u.resource))/float64(replica.Get(u.resource)))
 	if current < template.MaxReplicas {
 		added = min(added, template.MaxReplicas-current)
@@ -116,11 +121,14 @@ type load struct {
 	missing     string    // says that the base or a group lacks the usage of some replica, which forbids a scale-in
 }
 
-// loadOf adds up the usage of the base and its groups, slot by slot. For CPU it takes the sum, and for memory the fullest replica. The
-// usage counts as known if the base has reported it in every slot. The lowest share (least) starts at 1e9, so that the first slot replaces
-// it.
+// loadOf adds up the usage of the base and its groups, slot by slot. For CPU it takes the sum, and for memory the fullest replica.
+//
+// It checks for gaps in the data at two levels. Any change needs the usage to be known, which means that some replica of the base has
+// reported it in every slot. Removing a replica needs more: every replica of the base and of the groups must have reported in every slot.
+// Otherwise l.missing says where data is lacking.
 func (r Rule) loadOf(h *recommender.History, begin, end time.Time) load {
 	slotCount := int(end.Sub(begin) / recommender.SlotLength)
+	// The lowest share (least) starts at 1e9, so that the first slot replaces it.
 	l := load{
 		cpu:    use{Thresholds: r.CPU, resource: size.CPU, least: 1e9, known: true},
 		memory: use{Thresholds: r.Memory, resource: size.Memory, least: 1e9, known: true},
@@ -158,7 +166,7 @@ func (r Rule) loadOf(h *recommender.History, begin, end time.Time) load {
 		add("the group "+name, h.Groups[name])
 	}
 	for i := range slotCount {
-		// The arguments 1 and 0 pass the checks for missing replicas, because known and missing are set separately here.
+		// use.add also checks how many replicas have reported. That is done separately here, so "1 of 0 replicas" turns its check off.
 		l.cpu.add(float64(cpu[i])/float64(l.capacity.CPUMillis), 1, 0)
 		l.memory.add(memory[i], 1, 0)
 	}

@@ -20,8 +20,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Rule says when a service gets more replicas, or one fewer. CPU is that of all replicas together, memory that of the replica
-// which uses most.
+// Rule says when a service gets more replicas, or one fewer. It looks at the usage in a window, which is the last Duration, as a share of
+// the requests. CPU is that of all replicas together, and memory that of the replica which uses most. The cases are, in this order:
+//
+//  1. If the service was resized within the window, its replicas stay.
+//  2. If CPU or memory was above Max in every slot, replicas are added until even the lowest slot would be at Max (missingReplicas).
+//  3. If both were below Min in every slot, one replica is removed, unless that would take usage above Max (allowsOneLess).
+//
+// For example, Max is 80 %, and 4 replicas have used 120 % and 140 % of their CPU in two slots. 120 % is 1.5 times Max, so the service gets
+// 6 replicas.
 type Rule struct {
 	CPU, Memory Thresholds
 	Duration    time.Duration // how long use must have been beyond a threshold; at least ten minutes
@@ -201,9 +208,9 @@ func (u use) missingReplicas(h *recommender.History, capacity float64) int64 {
 	return int64(max(1, min(math.Ceil(growth*capacity-roundingError), float64(size.MaxReplicas))))
 }
 
-// growsInVain reports whether the number of replicas has grown eightfold since usage was last within the upper threshold. A busy loop or a
-// cache fills any number of replicas, and a policy need not have a maximum. Growing in proportion to the usage would then multiply the
-// replicas without end, so the caller adds only one at a time.
+// growsInVain reports whether more replicas do not seem to help. That is so if their number has grown eightfold since usage was last within
+// the upper threshold. A busy loop or a cache fills any number of replicas, and a policy need not have a maximum. Growing in proportion to
+// the usage would then multiply the replicas without end, so the caller adds only one at a time.
 func (u use) growsInVain(h *recommender.History) bool {
 	const maxGrowth = 8
 	var since time.Time
@@ -237,8 +244,8 @@ func (u use) allowsOneLess(replicas int64) bool {
 	return u.complete && u.isLow(float64(replicas), float64(replicas-1))
 }
 
-// isLow reports whether usage is below the lower threshold, and would not be above the upper one if the capacity shrank to left. Without an
-// upper threshold, usage has to stay within 100 %.
+// isLow reports whether the service can shrink from capacity to left, such as from 4 replicas to 3. Usage has to be below the lower
+// threshold now, and must not be above the upper one afterwards. Without an upper threshold, it has to stay within 100 %.
 func (u use) isLow(capacity, left float64) bool {
 	most := max(u.most, u.newest)
 	return (u.Min == 0 || most < u.Min) && most*capacity <= cmp.Or(u.Max, 1)*left

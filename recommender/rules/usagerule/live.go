@@ -54,9 +54,12 @@ func (r Live) Need(h *recommender.History) recommender.Need {
 	return need
 }
 
-// needCPU computes the CPU request. The expected load is halfway between the mean of the newest slots and the peak of CPUWindow. If that is
-// below the mean of the last day, it is raised towards that mean. The request is the expected load with headroom. Each call of need.Set
-// replaces the amount, and adds a clause to the explanation.
+// needCPU computes the CPU request. Each call of need.Set replaces the amount, and adds a clause to the explanation. The steps are:
+//
+//  1. The expected load is halfway between the mean of the three newest slots and the peak of CPUWindow. 400m and 600m give 500m.
+//  2. A load below the mean of the last day is raised by a third of the gap. With a mean of 800m, 500m becomes 600m.
+//  3. CPUHeadroom is added, and more for noise, which is how much the usage varies from slot to slot. 9 % without noise gives 654m.
+//  4. A current request between 93 % and 110 % of that amount stays.
 //
 // Every slot counts, even one in which a replica started, and the one that is not over yet. A needless raise for either is cheap, and is
 // soon taken back.

@@ -66,8 +66,16 @@ const (
 	roomyHeadroom = 0.2
 )
 
-// needCPU sets the CPU in need, and records a sentence for each step, which explains the result to the user: the measured usage, the fixed
-// headroom, the headroom for noise, and last whether the current request is still enough. A need of 0 means that it is unknown.
+// needCPU sets the CPU in need. Each call of need.Set replaces the amount, and adds a clause to the explanation. An amount of 0 means
+// unknown. There are four steps:
+//
+//  1. used is the CPUPercentile of the usage, or the lowest slot of the last hour if that is more.
+//  2. The need is used plus CPUHeadroom.
+//  3. usual is the 90th percentile of the usage. The need is raised to usual plus the headroom for noise.
+//  4. A request below the need stays if it is at least enough. That is used, or usual plus half of its headroom if that is more.
+//
+// For example, under Balanced, used is 1000m, usual is 900m, and the noise is 10 %. The headroom for noise is 4 % + 1.5 * 10 % = 19 %, so
+// the need is 1071m. A request of 1000m stays, and one of 950m is raised to 1071m.
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	use := h.CPU(h.Now.Add(-r.CPUWindow))
 	if len(use) == 0 {
@@ -95,6 +103,7 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 		return
 	}
 	need.Set(size.CPU, used, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
+	// Some services, such as databases, must stay well below their request. They get a fixed headroom in place of the one for noise.
 	if r.NoiseHeadroom > 0 && h.NeedsCPUHeadroom() {
 		r.CPUHeadroom, r.NoiseHeadroom = max(r.CPUHeadroom, roomyHeadroom), 0
 	}

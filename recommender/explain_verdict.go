@@ -13,12 +13,16 @@ import (
 // A decision has many reasons, but people ask only two things about a resource: what calls for a change, and what stands in its way. This
 // file picks those two from the finished decision. For example: usage calls for less memory, but a past OOM kill keeps it.
 //
-// The policy's rule computes an amount from usage. A floor is a minimum with another cause, such as that kill, and a hold is a floor that
-// only forbids a scale-down. The highest of these amounts is the need. Fitted to the sizes that the policy allows, it is the
-// recommendation. Guardrails, such as a cool-down, may then keep the target (what is applied now) from following the recommendation.
+// The decision (the draft d) has arrived at these amounts, in this order:
+//  1. d.ruleNeed is what the policy's rule computes from the usage alone, say 1 GiB.
+//  2. d.Need is that amount raised to the highest floor. A floor is a minimum with a cause of its own: the kill asks for 1.9 GiB, say. A
+//     hold is a floor that only forbids a scale-down. Floor.request is the request that satisfies a floor.
+//  3. d.Recommended is the need fitted to the sizes that the policy allows, say 2 GiB.
+//  4. d.Target is what is applied now. A guardrail, such as a cool-down, may keep it at d.Current, say 4 GiB.
+//
+// In this example, the Verdict has the low usage as its Cause, the kill as its Floor, and the cool-down as its Obstacle.
 //
 // An override is a size that a person has asked for: a pin (a chosen size) or a minimum. When it ends, a revert restores the earlier size.
-// The draft d is the decision while it is being computed, and a floor's request is the request that satisfies that floor.
 
 // Verdict says what decides the amount of one resource. It is zero for a resource that simply fits its usage.
 type Verdict struct {
@@ -69,8 +73,14 @@ func (v *Verdict) recordObstacle(why Reason, end time.Time) {
 	}
 }
 
-// verdict returns the Verdict of a resource. It must be called after the guardrails have recorded their obstacle.
+// verdict returns the Verdict of a resource. It must be called after the guardrails have recorded their obstacle. Its cases are:
+//   - A raise is recommended.
+//   - The service needs a raise, but is at the policy's maximum.
+//   - A scale-down is recommended.
+//   - No change is recommended, but the service is short of memory and Tidemark cannot help, as when raises have reached their cap.
+//   - No change is recommended for any other reason.
 func (d *draft) verdict(r size.Resource) Verdict {
+	// A shortage that is long ago (isOld) still calls for a raise, but is not reported as urgent.
 	isUrgent := d.highestFloor(r, func(f *Floor) bool { return f.Urgent && !f.isOld }) != nil
 	staysAsItIs := d.direction(r, d.Target, d.TargetLimits) == 0
 	bound := d.limitedBy[r] // the maximum or the cap that gives the service less than it needs, if there is one
@@ -147,8 +157,8 @@ func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	switch {
 	case d.Recommended.Get(r) < d.Need.Get(r) && d.limitedBy[r].Code == reason.PolicyMaximum:
 		return d.limitedBy[r]
-	// CPU that was added for a surge of load is given back. In the first case, a part of it stays: Lasting.Target is the CPU without any of
-	// it.
+	// CPU that was added for a surge of load is given back: in the first case only a part of it, and in the second all of it.
+	// Lasting.Target is the CPU without the added amount.
 	case code == reason.CPUGivenBack && cpuOf(d.Recommended, d.RecommendedLimits).exceeds(d.Lasting.Target):
 		return Finding{Reason: Reason{code, "the surge has eased"}}
 	case code == reason.CPUGivenBack:
@@ -204,8 +214,11 @@ func (d *draft) verdictOfUnchanged(r size.Resource) Verdict {
 		return Verdict{}
 	}
 	v := Verdict{Cause: d.usageFinding(r, needsLess[r])}
-	// Prefer a floor for a real need to a hold. A hold tells people to wait or to supply data, which would be in vain while the service
-	// needs the amount anyway.
+	// The usage calls for less, so something keeps the amount. The policy's minimum is named first. After it come three floors, in the
+	// order chosen, needed, deciding.
+	//
+	// A floor for a real need is preferred to a hold. A hold tells people to wait or to supply data, which would be in vain while the
+	// service needs the amount anyway.
 	needed := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindNeed && keeps(f) })
 	// The floor that sets the amount wins even so, unless it is a provisional hold, such as that for a new service or for gaps in the data.
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides })

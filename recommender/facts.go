@@ -4,12 +4,17 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the first stage of Decide, which prepares the inputs of all later stages. The policy's rule computes a need from the usage,
-// and each floor is the least that a service should have for one cause, such as a past OOM kill. An override is a size that a person has
-// set for a time: a pin (a chosen size) or a minimum. Arrays of three are indexed by size.Resource.
+// This file has the first stage of Decide, which prepares the inputs of all later stages. newFacts copies the history of a service, takes
+// out the events that must not count, and adapts the policy to the service. It also asks the policy's rule, which computes a need from the
+// usage. Later stages raise that need to the floors. Each floor is the least that a service should have for one cause, such as an OOM kill.
 //
-// A signal is an event that shows a shortage, such as an OOM kill. A request "follows the load" if it is resized often and in place, to
-// track the recent usage. The agent is the program that applies sizes in the cluster.
+// A request "follows the load" if it is resized often and in place, to track the recent usage. Three methods sound alike:
+//   - changesInPlace is about the whole pod. It says that ordinary changes must not restart a replica.
+//   - followsLoad is about the request of one resource. It says that this request follows the load.
+//   - requestFollowsLoad is about CPU only. It says that the request follows the load, and also that the limit does not fall with it.
+//
+// An override is a size that a person has set for a time: a pin (a chosen size) or a minimum. A signal is an event that shows a shortage.
+// The agent is the program that applies sizes in the cluster. Arrays of three are indexed by size.Resource.
 
 // facts is all that a floor may depend on: the policy, the history, and what follows from those two alone. It holds no other floor
 // and no part of the decision, so the order in which floors are found cannot matter.
@@ -58,15 +63,16 @@ func newFacts(p *Policy, h History) *facts {
 	// Widen the policy's bounds, so that a team's settings do not obstruct a pin, and a default maximum does not shrink a larger service.
 	f := &facts{policy: p.forPins(&h).withSoftMaxRaisedTo(h.Current), history: &h}
 
-	// Decide whether the CPU request follows the load, which the rule's traits (its settings) ask for. The request has to stay steady
-	// instead if the node capacity that it frees may be gone for good, or if an HPA scales on CPU utilization.
+	// Decide whether the CPU request follows the load. The rule's settings (traits) may ask for that. It may also be allowed because the
+	// HPA has an averageValue target, and so ignores the request. In two cases the request has to stay steady anyway (needsCalmCPU): the
+	// node capacity that it frees may be gone for good, or an HPA scales on CPU utilization.
 	f.policyForLimits, h.traits = f.policy, p.Traits()
 	h.needsCalmCPU = f.mayLoseNodeCapacity() || h.Autoscaler.scalesBy(size.CPU)
 	h.traits.FollowsLoad = (h.traits.FollowsLoad || f.followsUnderAverageValue()) && !h.needsCalmCPU
 	h.noteMissingSeries()
 
-	// Prepare the past sizes, because everything else reads them. Finding who made a change needs all signals, so it comes before the
-	// calls that drop some.
+	// Prepare the past sizes, because everything else reads them. These calls find who made each change, drop the signals of releases that
+	// were rolled back, and find which amounts came from overrides. Finding who made a change needs all signals, so it comes first.
 	h.Changes = withAuthors(p, &h)
 	f.forgetAbandonedReleases()
 	h.lasting = withoutTemporaryCPU(h.Changes)
@@ -83,7 +89,8 @@ func newFacts(p *Policy, h History) *facts {
 	f.readSettings()
 	f.decideLimitProtection()
 
-	// The steps to which sizes are rounded depend on that decision, and on what the rule asks for.
+	// Ask the rule, and then choose the steps to which sizes are rounded. A tiny request that has to grow gets finer steps, and so does its
+	// limit. A request that follows the load gets finer steps too, but its limit does not, so policyForLimits is saved before that.
 	f.ruleNeed = p.Rule.Need(&h)
 	f.useFineSteps(f.growsBelowFirstStep)
 	f.policyForLimits = f.policy

@@ -10,15 +10,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the type Floor, and the stage of Decide that raises the rule's need to the highest floor. The floors themselves are found
-// in other files, one function for each kind of evidence. For example, the rule asks for 600Mi, but the service was OOM-killed at 1Gi last
-// week: a floor then keeps its memory limit at 1.2Gi or more.
+// This file has the type Floor, and the stage of Decide that applies floors. The policy's rule computes a need from the usage, say 600Mi.
+// But the service was OOM-killed at 1Gi last week, so a floor keeps its memory limit at 1.2Gi or more.
+//
+// findFloors collects the floors from other files, which have one function for each kind of evidence. Those functions read only the facts,
+// the inputs of a decision. applyFloors then changes the draft, which is the decision while it is being computed:
+//  1. resolve translates each floor into a request. A floor's Amount may be a limit, but the need is always a request. If the limit is
+//     twice the request and keeps that ratio, the Amount of 1.2Gi becomes a request of 0.6Gi.
+//  2. markDeciding marks the floor that people are shown as the cause of the size.
+//  3. applyNeeds raises the need to the highest request of a floor. raiseLimit handles a limit that is sized apart from its request.
+//  4. applyHold applies the holds. A hold is a floor at the present size, which forbids a scale-down while too little is known.
 //
 // A cap is the most that raises of memory may reach, so that a leak cannot grow for ever (past_budget.go). The capacity is the limit, or
 // else the request. CPU that is added for a surge of load is temporary, and the rest is lasting.
-//
-// Facts are the inputs of a decision, and the draft is the decision while it is being computed. A hold is a floor at the present size,
-// which only forbids a scale-down.
 
 // Floor is the least that a service should have of a resource, for one cause. A reason not to scale down is a floor at the present
 // size.
@@ -115,8 +119,9 @@ func (f *facts) asksForMore(floor *Floor) bool {
 // A floor for a limit needs a request too. Some agents (the programs that apply sizes) set only requests, and scale the limit in
 // proportion. So if a lasting floor doubles the limit, it also doubles the request, and such an agent arrives at the same limit.
 //
-// keepsLimit says that the limit is sized apart from the request. limitProtects says that the memory limit covers rare peaks, while the
-// request tracks only the recent usage.
+// The cases after the first two are for a limit that is sized apart from the request (keepsLimit). Two of them are for a memory limit that
+// covers rare peaks, while the request tracks only the recent usage (limitProtects). allowedLimit rounds a limit to what the policy allows,
+// and requestFor returns the request that keeps the present ratio to a limit.
 func (f *facts) resolve(floor Floor) Floor {
 	h, r := f.history, floor.Resource
 	floor.Amount = min(floor.Amount, allSizes().high.Get(r))

@@ -12,11 +12,21 @@ import (
 // This file has floors (amounts that a service must at least have) for a service that is short of CPU. A container that is throttled at a
 // limit of 1 core shows a usage of 1 core, however much it needs. The policy's rule sees only usage, so it cannot find the right size.
 //
-// These floors are lasting: unlike the temporary CPU of floor_cpu_surge.go, what they add is not given back when the load is over. They are
-// how a service grows if it cannot get temporary CPU. Usage comes in slots of ten minutes.
+// There are four floors:
+//   - cpuAtLimit doubles a limit at which the service was throttled. It uses shortages, which joins the ten-minute slots of usage at the
+//     limit into periods, and worstShortage, which picks the period that counts.
+//   - raisedForThrottling keeps such a raise for a day.
+//   - cpuStarved doubles the request of a service that waits for CPU on a busy node.
+//   - cpuPeakFloor keeps the limit high enough for short peaks. It uses recurringPeak, which picks the peak that counts.
 //
-// A start is the time in which replicas boot, which takes at least 30 minutes here and often needs much CPU. History.slotRuns yields the
-// slots in runs, each with the state of the service at that time (past), such as its limit and whether it was starting. Window is 8 days.
+// These floors are lasting: unlike the temporary CPU of floor_cpu_surge.go, what they add is not given back when the load is over. They are
+// how a service grows if it cannot get temporary CPU.
+//
+// Replicas often need much CPU while they start, which must not be mistaken for load. Three fields tell about starts. Two of them belong to
+// past, the state of the service that History.slotRuns yields with each run of slots:
+//   - slot.Starting says that a replica was less than 30 minutes old in that slot.
+//   - past.isPastStartTime says that the first 30 minutes after the service's latest start are over.
+//   - past.starting says that the service still counts as busy with that start, which can last longer than 30 minutes.
 
 // These constants say when a service counts as being at its CPU limit, and for how long that matters.
 const (
@@ -39,7 +49,8 @@ const (
 
 // cpuAtLimit doubles the CPU limit of a service that was throttled, or that used all of its CPU for half an hour. The amount is a guess,
 // because usage does not show how much more the service would have used. A service that was scaled down far would need many slow doublings
-// to recover. So the floor is also at least halfway between that limit and the CPU that the service's owner last chose.
+// to recover. So the floor is also at least halfway between that limit and the CPU that the service's owner last chose. For example, a
+// service that is throttled at 1 core gets 2 cores, but 4.5 cores if its owner had given it 8.
 func cpuAtLimit(f *facts) []Floor {
 	if !f.limitHidesCPU() {
 		return nil
@@ -179,6 +190,7 @@ func (f *facts) worstShortage() (worst cpuShortage, end time.Time) {
 			counting = append(counting, s)
 		}
 	}
+	// A shortage calls for more CPU for 8 days (Window). A single brief one may be a wrong sample, and does so for only a day.
 	for _, s := range counting {
 		lifetime := Window
 		if len(counting) == 1 && s.longestSlots < atLimitSlots {
@@ -328,7 +340,8 @@ func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts usagePeak) {
 		highestLimit = max(highestLimit, change.Limits.CPUMillis)
 	}
 	for past, slots := range h.slotRuns(slots) {
-		// A peak at cutFrom or above counts as cut off, and calls for cutLimit.
+		// A peak at cutFrom or above counts as cut off, and calls for cutLimit. That is half of the highest limit that the service has had,
+		// but no more than the limit at the time of the peak, or the current limit.
 		cutFrom, cutLimit := atLimitFrom*float64(past.cpuLimit), min(past.cpuLimit, h.Limits.CPUMillis, highestLimit/2)
 		for i := range slots {
 			usage, isStart := slots[i].cpuPeak(), !past.isPastStartTime || slots[i].Starting

@@ -17,8 +17,17 @@ import (
 // While a service has temporary CPU, every change of its CPU is temporary, and none goes below the lasting part. Cool-downs, backoffs and
 // probation (the watch for harm after a scale-down) see only the lasting sizes.
 //
-// The policy's rule computes a need from the usage, and a floor is the least that the service should have for one cause. A request "follows
-// the load" if the rule resizes it often and in place. The target is the size that agents, the programs in the cluster, apply now.
+// The policy's rule computes a need from the usage, and floors (minimums, each for one cause) raise that need. A decision handles the two
+// parts of the CPU in these steps:
+//  1. findLastingCPU reads from the history how much of the current CPU is lasting: 1 core in the example.
+//  2. lastingCPUFloor keeps the request from falling below that. findTemporaryLimit finds the limit that the surge still needs.
+//  3. The decision arrives at a target, the size to apply now: 2 cores while the surge goes on.
+//  4. The decision is made a second time, from the inputs that withoutSurge returns. That gives the size without the surge: 1 core.
+//  5. noteLasting records the lasting part in Decision.Lasting, so that templates and reports get 1 core and not 2.
+//
+// Some rules resize the request often and in place, so that it "follows the load" (followsLoad). If the limit does not fall with such a
+// request (requestFollowsLoad), there is no earlier request to return to. The present request then counts as lasting as long as it is below
+// the lasting limit, and mainly the limit has a temporary part.
 
 // CPU is the CPU request and limit of a replica. A limit of 0 means that there is none, or that it is unknown.
 type CPU struct{ RequestMillis, LimitMillis int64 }
@@ -126,7 +135,8 @@ func (f *facts) findLastingCPU() {
 	if !f.mayGetTemporaryCPU || !h.hadTemporaryCPU(h.Now, h.Now) {
 		return
 	}
-	// Take the least CPU of the last 8 days, or the recorded lasting CPU if that is more.
+	// CPU that the service has had throughout the last 8 days is lasting. So is the CPU that the latest change recorded as lasting
+	// (h.lasting), if that is more.
 	first, after := h.changesDuring(h.Now.Add(-Window), h.Now)
 	for _, change := range h.Changes[first:after] {
 		f.lastingCPU = change.cpu().atMost(f.lastingCPU)
@@ -135,9 +145,9 @@ func (f *facts) findLastingCPU() {
 	if f.requestFollowsLoad() {
 		f.lastingCPU = f.underLastingLimit(current.RequestMillis)
 	}
-	// Ask the rule again, as if the service had only its lasting CPU. A rule keeps a current size that is just enough, but adds more
-	// headroom when it chooses a new one. Asked with the temporary size, it would choose anew, and the extra headroom would never be given
-	// back.
+	// Ask the rule again, as if the service had only its lasting CPU. The answer depends on the current size: a rule keeps a size that is
+	// just enough, but adds more headroom when it chooses a new one. With the temporary size as the current one, the rule would choose a
+	// new size above the lasting one, and that difference would never be given back.
 	f.lastingRuleNeed = p.Rule.Need(f.lastingHistory())
 	if grown := f.grownCPU().atMost(current); grown.exceeds(f.lastingCPU) {
 		f.lastingCPU = grown

@@ -17,8 +17,13 @@ import (
 // No counter tells how much CPU a service lacks, so the right amount is found by trial: double it, and see whether the shortage goes on.
 // Where CPU is resized in place, each step is cheap, and an excess is soon given back.
 //
-// The owner's size is the last one that a person chose. Signals raise CPU to at most eight times that size. A signal is an Incident that a
-// source, the program that collects usage, sends at once. A slot is ten minutes of usage, and capacity is the limit, or else the request.
+// A raise can come from three kinds of evidence:
+//   - A signal is an Incident that a source, the program that collects usage, sends at once (floorsForSignal). Signals raise CPU up to
+//     surgeCap, which is about eight times the owner's size. The owner's size is the last one that a person chose.
+//   - A slot, which is ten minutes of recorded usage, shows throttling (floorsForSlot). The same cap applies.
+//   - The service has reached that cap, and has been throttled for another hour (beyondSurgeCap).
+//
+// If a shortage goes on and no raise comes, noteShortage tells people why. Capacity is the limit, or else the request.
 
 // The default and the range of Policy.SurgeWindow.
 const (
@@ -76,7 +81,10 @@ const signalRepeat = CPUSignalInterval + 3*time.Minute
 // floorExtension returns how much longer than the surge window the floors of a signal last.
 //
 // A policy's surge window may be shorter than the time between two signals. If the raise is not applied at once, as on a full node, the
-// floors would end before the next signal renews them. The target would then fall back although the service is still throttled.
+// floors would end before the next signal renews them. The service would then lose its pending raise although it is still throttled.
+//
+// For example, take a window of 5 minutes. While no raise has been applied, the floors last for 13 minutes (signalRepeat). If the raise is
+// applied after 8 minutes, they last for 5 minutes from then. If it is applied within the window, they are not extended.
 func (f *facts) floorExtension(signal Incident) time.Duration {
 	h, window := f.history, f.policy.surgeWindow()
 	if window >= signalRepeat {

@@ -14,9 +14,16 @@ import (
 // example, the third may be the busiest one, and a scale-down could hurt it. The same holds for a service that is too new to have shown its
 // peaks, and for samples in the wrong unit.
 //
-// Most functions here return holds: floors at the current size, which forbid a scale-down and allow a scale-up. A slot is ten minutes of
-// usage. A service is asleep while it is scaled to zero replicas. Window is the last 8 days, and a source is a program that reports usage
-// or sizes.
+// Two functions return holds, which are floors (minimums) at the current size. A hold forbids a scale-down and allows a scale-up.
+//   - missingData holds while a metric is missing or the usage has gaps. The type coverage measures the gaps.
+//   - newService holds CPU for the first day, and memory normally for the first three days.
+//
+// Two others are guardrails, which are checked after a size has been recommended, and can stop the change to it.
+//   - unknownUsage stops a scale-down that the policy's maximum would force in spite of those holds.
+//   - implausibleUsage stops a huge raise that probably comes from samples in the wrong unit.
+//
+// A slot is ten minutes of usage, and Window is the last 8 days. A service is asleep while it is scaled to zero replicas. A source is a
+// program that reports usage or sizes.
 
 const (
 	// minCoverage is the share of the slots of all replicas that must have usage data.
@@ -196,6 +203,7 @@ func gaps(slots []Slot, now time.Time) []Slot {
 // than 8 days of memory usage does so to catch rare peaks, so the history then has to cover nearly all of that time.
 func newService(f *facts) (floors []Floor) {
 	h := f.history
+	// wait is for how long CPU and memory have to be measured, indexed by size.Resource.
 	wait, recreated := [2]time.Duration{newServiceCPU, newServiceMemory}, h.recreatedAt()
 	if h.limitProtects { // Only the request would fall. The limit stays, and covers the peaks that have not been seen yet.
 		wait[size.Memory] = h.requestWindow()
@@ -219,9 +227,11 @@ func newService(f *facts) (floors []Floor) {
 	return floors
 }
 
-// knownSince returns when the usage data within a window begin, or the zero time if there are none. A weekly job may have its only run near
-// the end of the window, and would then look new each time. So if its previous run ended at most one window before, it counts as known
-// since that end.
+// knownSince returns since when the service counts as known. That is normally when its usage data within the window begin, or the zero time
+// if there are none.
+//
+// A weekly job needs an exception. Its only run within the window may be today's, so it would look new at each run. If its previous run
+// ended at most one window before that usage, the job counts as known since the end of that run.
 func (h *History) knownSince(window time.Duration) time.Time {
 	first := h.firstUsage(h.Now.Add(-window))
 	if slept := h.lastSleepBefore(first); first.Sub(slept) <= window {

@@ -13,14 +13,18 @@ import (
 // This file sizes memory by what a service has used. memoryUsed is a floor (the least that the service should have) at its peak. capMemory
 // works in the other direction: it lowers what the policy's rule asks for, where more memory would only feed a cache or a leak.
 //
-// "Capacity" is the memory limit, or the request if there is no limit. h.limitProtects says that the limit stays above rare peaks, so that
-// the request has to cover only recent usage (floor_memory_burst.go).
+// For example, a database with a limit of 4 GiB fills whatever it gets. The rule adds headroom to that usage and asks for more than 4 GiB.
+// After a raise, the database would fill the new limit too, and so on. Caps end that. A cap is the highest capacity (the limit, or else the
+// request) that raises may reach. There are three:
+//   - memoryBudget().cap() is the general one: at most eight times the capacity that a person or an OOM kill last set.
+//   - memoryBudget().capWithoutKill() is lower, and is for weaker evidence.
+//   - usageCap chooses between those two for a raise that only the usage calls for.
 //
-// A slot is ten minutes of usage. Raises of memory have caps, so that a leak cannot grow for ever. The memory budget computes them from the
-// capacity that a person or an OOM kill last set: cap is eight times that, and capWithoutKill is a lower cap for weaker evidence.
+// largestRequest translates a cap into the highest request that stays within it. h.limitProtects says that the limit stays above rare
+// peaks, so that the request has to cover only recent usage (floor_memory_burst.go). A slot is ten minutes of usage.
 
-// memoryUsed keeps the memory request at the peak usage or above. It also keeps 5 % free above the peak, but raises nothing for that
-// margin.
+// memoryUsed keeps the memory request at the peak usage or above. A scale-down also has to leave 5 % free above the peak, but that margin
+// causes no raise. With a peak of 950 MiB, a request of 2 GiB may fall to 1000 MiB, and a request of 960 MiB is enough.
 func memoryUsed(f *facts) []Floor {
 	h, window := f.history, f.history.requestWindow()
 	used, current := h.MemoryPeak(h.Now.Add(-window)), h.Current.MemoryBytes
@@ -53,6 +57,7 @@ func capMemory(d *draft) {
 	}
 	// Each check below may change most, the highest request to allow. why is the explanation, to which the amount is appended.
 	most, why := need, ""
+	// Unless it has run out of memory, a service gets no more if it still has free memory, or if it fills whatever it gets.
 	if !d.isOutOfMemory() {
 		most, why = d.enoughMemory(need)
 	}

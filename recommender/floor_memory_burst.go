@@ -14,8 +14,11 @@ import (
 // days and 3 GiB once a week. Normally its request has to cover the 3 GiB. But a limit reserves nothing on a node, so the service can
 // instead keep a limit above 3 GiB, and request little more than 1 GiB. The code then says that "the limit protects" the service.
 //
-// The request then covers the peak of the request window, such as the last day. The limit covers the peak of the longer memory window,
-// which is 8 days by default.
+// decideLimitProtection turns that on if the rule asks for it or it is harmless (mayFollowUsage), and if the limit would really stay up
+// (whyLimitCannotProtect). The service then has three amounts of memory:
+//   - The request covers the peak of the request window, such as the last day: 1 GiB (requestWindow).
+//   - The limit covers the peak of the longer memory window, which is 8 days by default: 3 GiB (limitAbovePeak).
+//   - The request for manifests covers the 3 GiB too, because nothing corrects a manifest for weeks (noteManifestMemory).
 //
 // A floor is the least that the service should have for one cause. Traits are the settings of the policy's rule, and an agent is the
 // program that applies sizes in the cluster.
@@ -118,7 +121,8 @@ func (d *draft) noteManifestMemory() {
 func limitAbovePeak(f *facts) []Floor {
 	h := f.history
 	limit, peak := h.Limits.MemoryBytes, min(h.memoryPeakInWindow, h.Limits.MemoryBytes)
-	// The limit counts as full once the peak has used up half of the headroom that a new limit gets.
+	// The limit counts as full once the peak has used up half of the headroom that a new limit gets. With a headroom of 50 %, that is when
+	// the limit is less than 1.25 times the peak.
 	fullShare := 1 / (1 + h.traits.LimitHeadroom/2)
 	if !h.limitProtects || limit == 0 || peak <= times(fullShare, limit) {
 		return nil
@@ -130,7 +134,8 @@ func limitAbovePeak(f *facts) []Floor {
 		End: h.leavesWindow(h.traits.MemoryWindow, func(slot *Slot) bool { return slot.MemoryBytes >= peak }),
 	}
 	switch sinceRaise, fills := h.Now.Sub(h.lastCapacityChange()), h.fillsWhatItGets(fullShare); {
-	// Three days after the last change, the service has not behaved like a cache, and it comes near its peak every day: it really grows.
+	// The limit has stayed the same for three days (fillTime), and the service has not behaved like a cache. It also comes near its peak
+	// every day. So it really grows.
 	case sinceRaise >= fillTime && !fills && h.cameNearPeakDaily(peak):
 		floor.cap = f.memoryBudget().cap()
 	case f.isOutOfMemory() || f.isNearLimit(): // A signal raises the limit anyway, so this floor joins in and spares a second change.

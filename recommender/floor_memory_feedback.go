@@ -59,9 +59,12 @@ func (f *facts) enoughMemory(need int64) (enough int64, why string) {
 	return need, ""
 }
 
-// fillsWhatItGets reports whether the service behaved like a cache after its last raise: within three days, its usage passed the given
-// share of the new capacity, and grew by at least half as many percent as the capacity did. A container without a limit has nothing to
-// fill.
+// fillsWhatItGets reports whether the service behaved like a cache after its last raise. A container without a limit has nothing to fill.
+// Otherwise two things must have happened within three days of the raise:
+//   - Usage passed the given share of the new capacity.
+//   - Usage grew by at least half as many percent as the capacity did.
+//
+// For example, take a raise from 4 GiB to 5 GiB, which is 25 %, and a share of 0.95. Usage has to pass 4.75 GiB, and to grow by 12.5 %.
 func (h *History) fillsWhatItGets(share float64) bool {
 	if h.unlimited(size.Memory) {
 		return false
@@ -119,6 +122,10 @@ func (h *History) filledLastRaise() bool {
 // memoryFollows handles a service whose memory usage fell because it was scaled down. Many databases size their caches by the memory that
 // they have, so they would be scaled down without end. The service gets its earlier memory back, and further scale-downs are held for up to
 // 90 days.
+//
+// For example, a request was lowered from 8 GiB to 6 GiB, and the peak usage then fell by a quarter too. memoryBeforeUsageFell detects
+// that, and the first floor restores the 8 GiB. Nothing stores that this has happened. So in later decisions, lastMemoryRestore finds that
+// raise among the past sizes, and the second floor holds the memory.
 func memoryFollows(f *facts) (floors []Floor) {
 	h := f.history
 	if !f.memoryLimitMayFall() {
@@ -254,8 +261,9 @@ func revertBackoff(d *draft, r size.Resource) (Reason, time.Time) {
 		return Reason{}, time.Time{}
 	}
 	last, until := reverts[len(reverts)-1], time.Time{}
-	// Reverts count for a day, so the backoff for a number of reverts ends early when the first of them is a day old. The backoff is
-	// 2^count minutes from the last revert, up to 1024. The count that gives the latest end decides.
+	// The backoff is 2^count minutes from the last revert: 8 minutes for three reverts, 16 for four, and at most 1024. But a revert counts
+	// for only a day, so the count falls as time passes. The loop therefore tries each count, and ends its backoff early when the oldest of
+	// those reverts is a day old. The latest of these ends decides.
 	for count := revertsBeforeBackoff; count <= len(reverts); count++ {
 		ends := []time.Time{last.Add(time.Minute << min(count, 10)), reverts[len(reverts)-count].Add(24 * time.Hour)}
 		until = later(until, slices.MinFunc(ends, time.Time.Compare))

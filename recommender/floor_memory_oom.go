@@ -13,10 +13,17 @@ import (
 // This file raises memory when a service runs out of it. For example, a replica is OOM-killed at a limit of 1 GiB. That gives a floor (the
 // least that the service should have) of 1.2 GiB, which lasts for 90 days. The raise is a rescue: it is urgent, and skips cool-downs.
 //
-// Three kinds of signal count: an OOM kill, a refusal (the program itself has rejected requests for lack of memory), and a near-limit
-// signal (usage is about to reach the limit). "Capacity" is the memory limit, or the request if no limit is known. The budget
-// (past_budget.go) adds up the past signals, and caps the raises so that a leak does not grow without end. Raises that follow each other
-// form a series, which may reach eight times the capacity from before its first raise (seriesCap).
+// The file has three parts:
+//  1. The floors. oomFloors answers an OOM kill or a refusal (the program itself has rejected requests for lack of memory). Both are in
+//     History.Signals. nearLimitFloor answers a warning that usage is about to reach the limit, which is in History.NearLimit.
+//  2. The checks for when raises do not help. reportOOMCap, reportChangeNotApplied and reportOOMLoop only tell people. unlikelyKills holds
+//     back a raise for kills that are probably not real.
+//  3. MemoryAt, which says at which capacity a signal counts, because the amount in a signal can be wrong. The capacity is the memory
+//     limit, or the request if no limit is known.
+//
+// Raises have a cap, so that a leak does not grow without end. Raises that follow each other form a series, which may reach eight times the
+// capacity from before its first raise (seriesCap): 8 GiB in the example. The budget (past_budget.go) computes that cap from the past
+// signals. In the budget, base is the capacity before the series, and killedAt is the highest capacity at a kill.
 
 const (
 	// SignalLifetime is how long kills, refusals, thrashing and failed scale-downs count. A History should reach back that far.
@@ -301,9 +308,11 @@ const (
 
 // MemoryAt returns the memory that a replica could use when it sent a signal: its limit if that is known, and otherwise its request.
 //
-// The signal itself names an amount, but some exporters send something else there, such as the usage. So the amount is believed only if the
-// service has had that size, or could plausibly have had it. Otherwise MemoryAt returns the smallest size of the 15 minutes before the
-// signal, because replicas do not all get a new size at once. A signal never counts at a limit that the service only got later.
+// The signal itself names an amount, but some exporters send something else there, such as the usage. So there are three cases:
+//  1. The amount matches a size in the service's history, and is believed. But if the service got that limit only after the signal, the
+//     signal counts at no more than the limit of its own time.
+//  2. The amount matches no size, but a replica can plausibly have had it. It is believed too.
+//  3. Otherwise MemoryAt returns the smallest size of the 15 minutes before the signal, because replicas do not all get a new size at once.
 func (h *History) MemoryAt(signal Signal) int64 {
 	// The loop returns if the amount matches a size that the service has had. Otherwise it finds the smallest capacity in the 15 minutes
 	// before the signal, and the recorded limit at the time of the signal.

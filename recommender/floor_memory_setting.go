@@ -18,7 +18,17 @@ import (
 // the other direction, an engine that has filled its setting may refuse requests as out of memory (a "refusal"). More memory for the
 // container then helps only if the setting follows the limit.
 //
-// A setting "follows the limit" if it is a share of it, as with -XX:MaxRAMPercentage. Capacity is the memory limit, or else the request.
+// readSettings first finds the setting in force, and sets aside the refusals that more memory would not have prevented. Three functions
+// then return floors:
+//   - fixedSetting is for a fixed amount, such as -Xmx4g. It keeps the 4 GiB, plus the engine's overhead.
+//   - followingSetting is for a setting that "follows the limit", which means that it is a share of it, as with -XX:MaxRAMPercentage. It
+//     keeps the limit so high that this share covers the usage.
+//   - settingTooSmall is for the refusals that were set aside. It asks the owner to raise the setting.
+//
+// If the mode of a setting is unknown, it is treated as fixed until its past values suggest otherwise. settingHasFollowedLimit is the proof
+// that it follows the limit. settingMayFollow is only a suspicion, under which both of the first two floors apply.
+//
+// Capacity is the memory limit, or else the request.
 
 const (
 	// SettingLifetime is how long a setting counts after its last report. Only time in which usage keeps arriving is counted.

@@ -89,8 +89,10 @@ func cpuUsed(f *facts) []Floor {
 	peak = max(peak, used)
 	amount, limit := times(peakHeadroom, peak), h.capacity(size.CPU)
 	message := fmt.Sprintf("it used up to %s in the last %s, and a lower CPU limit has to leave room above that", Cores(peak), h.DescribeWindow(window))
-	// A limit that could fall by less than a quarter stays as it is. But where the request is not resized to follow the load, the limit may
-	// always return to its lasting part, the one without temporary CPU, if the peak fits well into that.
+	// amount is the peak plus a quarter. Small scale-downs of a limit are not worth making, so the cases adjust it:
+	//  1. The request is resized to follow the load, and the limit could fall by less than a quarter. The limit stays.
+	//  2. The peak is at most 90 % of the lasting limit, which is the limit without temporary CPU. The limit may return to that.
+	//  3. Any other limit that could fall by less than a quarter stays too.
 	switch lasting := f.lastingCPU.capacity(); {
 	case amount > times(worthLowering, limit) && f.followsLoad(size.CPU):
 		amount = limit

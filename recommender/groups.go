@@ -14,8 +14,17 @@ import (
 // for a policy with such groups. The service itself, called the base, keeps its size. The policy's rule names one group that should grow or
 // shrink, and that change is then limited by the policy's bounds and by guardrails, which are checks such as a cool-down.
 //
-// A pin is a size that a person has chosen, and an override is a pin or a minimum for certain hours. A service is asleep while it is scaled
-// to zero. The target is the size to apply now.
+// For example, the base has 3 replicas, its group "large" has 1, and the policy allows 5 replicas in all. decideGroups takes these steps:
+//  1. It makes an ordinary decision for the base, only to report shortages of memory.
+//  2. listGroups lists the groups with their current replicas, and findBounds finds the least and the most replicas in all.
+//  3. askRule recommends the rule's change, say 3 replicas for "large".
+//  4. applyBounds cuts that to 2, so that the total is 5. This is the group's Recommended size.
+//  5. applyGuardrails sets the group's Target, the size to apply now. It stays at 1 replica if a group has changed too recently.
+//
+// Each group is also a service with a history of its own. Decide leaves such a service as it is (keepGroup).
+//
+// A pin is a size that a person has chosen, and an override is a pin or a minimum for certain hours. Here both are about the total number
+// of replicas. A service is asleep while it is scaled to zero.
 
 // Groups says which replicas may be added beside a service. The service itself, the base, then stays as its owner declared it,
 // and the policy's bounds on replicas are for base and groups together.

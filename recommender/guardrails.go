@@ -15,6 +15,15 @@ import (
 // can hold back the change of a resource: for example, a service should shrink from 2Gi to 1Gi, but was resized an hour ago and is in its
 // cool-down. The list of all guardrails is in decide.go.
 //
+// applyGuardrails starts with the recommended size, and takes three steps:
+//  1. It checks each resource against each guardrail. A resource to which a guardrail objects keeps its current amount.
+//  2. It cuts the remaining change to what the policy allows at once (limitToMaxChange). With at most 25 %, 2Gi falls only to 1.5Gi.
+//  3. It adds the reasons for all that it has held back, and sets the state of the decision.
+//
+// An objection is recorded for several readers. addHold lists its message in d.held, which becomes a part of the reasons. holdBack notes it
+// in the resource's verdict, the short explanation for people. d.heldBy keeps the first objection for each resource, and d.isLimitHeld says
+// that the limit has to stay as well as the request.
+//
 // The draft d is the decision while it is being computed. A floor is the least that the service should have for one cause. A pin is a size
 // that a person has chosen, and pins and minimums together are overrides. Temporary CPU is added for a surge of load and then given back.
 

@@ -13,8 +13,13 @@ import (
 // scaled down within an hour. The methods change the Target, which is the size that agents apply in the cluster now, and leave Recommended
 // as it is.
 //
-// A resource can be held by a floor too, which is the least that the service should have for one cause. Temporary CPU is added for a surge
-// of load and then given back, and Decision.Lasting is the CPU without it. A pin is a size that a person has chosen.
+// The server can hold back more or less. Suppose that a target raises CPU and lowers memory:
+//   - Hold and HoldUntil stop every change, so both stay as they are.
+//   - HoldScaleDown stops every scale-down, so CPU rises and memory stays.
+//   - Brake does the same, but lets a scale-down pass that is temporary or that comes from a pin (a size that a person has chosen).
+//
+// All of them call holdBack, which only records the reason. Temporary CPU is added for a surge of load and then given back, and
+// Decision.Lasting is the CPU without it. A floor is the least that the service should have for one cause.
 
 // Hold keeps the size as it is, whatever is recommended.
 func (d *Decision) Hold(why Reason) { d.HoldUntil(why, time.Time{}) }

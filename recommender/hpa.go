@@ -17,8 +17,14 @@ import (
 // recorded usage and another request. hpa_replay.go does that for CPU, and hpa_workingset.go for memory. Here, "target" means the value
 // that the autoscaler aims at.
 //
-// A floor is the least that the service should have for one cause, and a guardrail is a check that can hold a change back. Lasting CPU is
-// the CPU without the temporary part that was added for a surge of load. A slot is ten minutes of usage.
+// A decision calls this file at three points:
+//  1. autoscaledSize returns floors, which are amounts that the service should at least have. Under a utilization target, the floor comes
+//     from the replay (floorForUtilization). Under an averageValue target, it keeps the request above that value (aboveAverageValue).
+//  2. atAutoscalersMaximum tells people if the autoscaler has no replica left to add.
+//  3. The function autoscaler is a guardrail, a last check of the recommended change. It holds back a change that would work against the
+//     autoscaler, such as more CPU for a load that more replicas should take (suitsAutoscaler).
+//
+// Lasting CPU is the CPU without the temporary part that was added for a surge of load. A slot is ten minutes of usage.
 
 // Autoscaler is what sets the replicas of a service, such as a HorizontalPodAutoscaler. The zero value means that there is none.
 type Autoscaler struct {
@@ -226,9 +232,10 @@ func (d *draft) suitsAutoscaler(r size.Resource) bool {
 		return true
 	}
 	// Higher usage is the autoscaler's job. If the request rose too, there would be fewer replicas, each would use more, and the request
-	// would rise again. So a raise passes only for a floor that is not urgent, and only in three cases: the replay asks for it, a person
-	// does with a pin or a minimum, or the replicas are at their minimum. The last case covers short bursts that are throttled at a low
-	// usage, which the autoscaler does not see.
+	// would rise again. So a raise passes only for a floor that is not urgent, and only in three cases:
+	//   - The replay asks for it.
+	//   - A person asks for it, with a pin (a chosen size) or a minimum.
+	//   - The replicas are at their minimum. This covers short bursts that are throttled at a low usage, which the autoscaler does not see.
 	return d.highestFloor(r, func(f *Floor) bool {
 		if f.Urgent || !d.asksForMore(f) {
 			return false

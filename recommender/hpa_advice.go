@@ -11,11 +11,17 @@ import (
 // Much of what an autoscaled service wastes comes from the autoscaler's own settings, such as a CPU target of 30 % or a minimum of 20
 // replicas. Only the service's owner may change those, so this file turns them into advice.
 //
-// It finds what an edit would free with a trial: a replay of the recorded load under the edited autoscaler (hpa_replay.go). Each piece of
-// advice is replayed on top of the pieces before it, so the amounts that they free can be added up.
+// autoscalerAdvice considers three edits, in this order:
+//  1. adviseTarget tries a higher utilization target: 70 %, then 60 %, then 50 %.
+//  2. adviseValue tries an averageValue in place of the percentage, but only if no higher target was advised.
+//  3. adviseMinimum tries a lower minReplicas.
 //
-// A slot is ten minutes of usage. Margins say how far a request has to stay from the point at which the autoscaler can no longer serve the
-// load, and bounds are those margins as numbers for one service.
+// Each edit is judged by trials. A trial replays the recorded load, in slots of ten minutes, under the edited autoscaler and one CPU
+// request (hpa_replay.go). bestTrial picks the cheapest request that is safe, and addIfWorthwhile gives the advice if it frees enough. The
+// next edit is tried on top of that advice, so the amounts that they free can be added up.
+//
+// A request is safe if it stays far enough from the point at which the autoscaler can no longer serve the load. Margins say how far, and
+// bounds are those margins as numbers for one service.
 
 const (
 	// adviceAfter is how much usage history advice needs. Tidemark takes a resize back when the first peak comes, but it cannot take back

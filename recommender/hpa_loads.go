@@ -13,7 +13,13 @@ import (
 // use 500m each are a load of 2 cores, and that load would be the same with any other number of replicas.
 //
 // The load includes all containers of the pod that the autoscaler's metric counts. This code runs each time that an autoscaled service is
-// evaluated, so it keeps only the numbers that trials need.
+// evaluated, so the type replay keeps only the numbers that answer the questions of a trial:
+//   - What would the request cost? samples has enough loads to compute the mean number of replicas.
+//   - How often would a replica use more than its request? slotPeaks has the peak of every slot.
+//   - Would the autoscaler come near its maximum? That depends on the highest peak (highest), and on the CPU that a replica uses without
+//     any load (idle) and for its start (startExtra).
+//
+// addPod fills in the requests of the pod's containers, and addLoads fills in the rest in one pass over the slots.
 
 // load is the CPU that the replicas used together in one slot.
 type load struct {
@@ -135,7 +141,8 @@ func (p *replay) addLoads(h *History, plausibleMillis int64) {
 			p.samples = append(p.samples, l)
 		}
 		p.addExtremes(&l, ownPerPod*replicas)
-		// The lowest usage of a pod that has run throughout a slot becomes p.idle.
+		// p.idle is the lowest usage that a pod has shown in two slots in a row. fullSlotUsage is the usage of a pod that has run
+		// throughout this slot.
 		fullSlotUsage := perPod
 		if slot.Starting || sizes.current.Replicas < int64(slot.CPUReplicas) {
 			// Replicas that came or went have run for only a part of the slot and lower the mean, so the busiest one stands for all.

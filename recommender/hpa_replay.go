@@ -20,9 +20,16 @@ import (
 // A replay does the same with the recorded load of the last 8 days (hpa_loads.go), for requests that the service has never had. Each such
 // request is a trial, and the cheapest trial that is safe wins.
 //
-// The load is the CPU usage of all replicas together, in slots of ten minutes: its usual value, and its peak in one minute. The owner's
-// request is the last one that a person chose. Lasting CPU leaves out what was added temporarily for a surge of load. The result is a
-// floor: the least request that the service should have.
+// replayedCPU returns the winner as a floor: the least request that the service should have. chooseCPU finds it in these steps:
+//  1. ownersTrial replays the owner's request, which is the last one that a person chose. That is the largest request to try.
+//  2. boundsFor says what is safe. With a maxReplicas of 20, for example, the highest peak may need 14 replicas. A replica may also exceed
+//     its request in only 1 % of the ten-minute slots of usage. Whatever the owner's request would have caused is allowed too.
+//  3. cheapest goes down from that request in steps of about 8 %. The cost of a trial is the CPU and the memory that all its replicas
+//     request, so a smaller request can cost more.
+//  4. The present request stays if it is within somewhat looser bounds, and the cheapest one saves less than 5 %.
+//
+// The load is the CPU usage of all replicas together. Each slot has a usual load, and a peak in one minute. Lasting CPU leaves out what was
+// added temporarily for a surge of load.
 
 // threshold returns the usage of one pod above which an autoscaler with these targets wants more replicas, in millicores. Its arguments are
 // this container's request, the requests of the other containers that the autoscaler counts, and this container's share of the pod's usage.
@@ -152,8 +159,8 @@ type margins struct {
 	shortShare     float64 // a peak may take a replica above its request in at most this share of the slots
 }
 
-// A new request has to keep the wide margins, and then stays until it breaks the narrow ones. With only one set of margins, the request
-// would change with each new peak.
+// The wide margins are the stricter ones. A new request has to keep them, and then stays until it breaks even the narrow ones. With only
+// one set of margins, the request would change with each new peak.
 var (
 	wideMargins   = margins{shareOfMaximum: 0.7, growth: 2.2, shortShare: 0.01}
 	narrowMargins = margins{shareOfMaximum: 0.85, growth: 2, shortShare: 0.025}

@@ -14,7 +14,13 @@ import (
 //   - A little below the target, it keeps whatever replicas it has, even if they were added for a peak that is long over.
 //   - Only further below does it remove replicas.
 //
-// The request has to be large enough for the last case. With a target of 80 % and a working set of 1 GiB, that is well over 1.25 GiB.
+// The request has to be large enough for the last case. Take a target of 80 %, a steady working set of 1 GiB, and a minReplicas of 2.
+// aboveWorkingSet computes two requests, and takes the higher:
+//   - So that no replica is added, the peak plus 10 % has to stay at the target. That takes 1.1 GiB / 0.8, or about 1.4 GiB.
+//   - So that a third replica is removed again, the usual level plus 5 % has to stay at two thirds of the target. That takes about 2 GiB.
+//     This counts only if the service may ever have more than minReplicas.
+//
+// mostForAutoscaler then limits the result, so that a request is raised only if memory really affects the replicas.
 //
 // The result is a floor: the least request that the service should have. The owner's request is the last one that a person chose, and
 // Window is the last 8 days.

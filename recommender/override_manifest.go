@@ -28,8 +28,11 @@ type OverrideSizes struct {
 	MeanCurrent, MeanRecommended size.Size
 }
 
-// setOverrideSizes fills in the OverrideSizes of a decision. It takes the effects of the overrides out of the history, and then decides twice
-// more: without the minimums for certain hours, and with all of them in force.
+// setOverrideSizes fills in the OverrideSizes of a decision. In the example above, it takes these steps:
+//  1. It builds the history usual, in which the service has had its 2 GiB all along, and no pin that ends.
+//  2. It decides from that history without the minimums for certain hours. That gives lowest, with 2 GiB.
+//  3. It decides again with all those minimums in force. That gives highest, with the 6 GiB for the manifest.
+//  4. It computes the mean for reports from lowest and the hours of the minimums: 6 GiB for 6 hours and 2 GiB for 18 hours give 3 GiB.
 func (d *Decision) setOverrideSizes(p *Policy, h *History) {
 	hasEnd := func(pin Pin) bool { return !pin.End.IsZero() }
 	hasEndingPin := slices.ContainsFunc(h.Pins, func(pin Pin) bool { return hasEnd(pin) && pin.isInForce(h.Now) })
@@ -37,8 +40,8 @@ func (d *Decision) setOverrideSizes(p *Policy, h *History) {
 		return
 	}
 	f := newFacts(p, *h)
-	// A period is the time for which overrides have set a resource, with the amount from before them. Collect the periods to take out: all
-	// whose earlier amount would still be safe, except under a pin without an end, which does belong in a manifest.
+	// A period is the time for which overrides have set a resource, and period.before is the amount from before them. A period is taken out
+	// of the history if that amount would still be safe (mayRevert). A pin without an end does belong in a manifest, so its period stays.
 	var periods []*overridePeriod
 	for r, period := range f.overridePeriods {
 		isPinnedWithoutEnd := f.pins[r] != nil && !hasEnd(*f.pins[r])

@@ -11,15 +11,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A person can pin a service to a size, as with `tidemark pin`. The pin replaces what the rule asks for, and overrules most floors. It does
-// not overrule a rescue from running out of memory. Unless the person has forced it, it also does not take away what the service is known
-// to need.
+// A person can pin a service to a size, as with `tidemark pin`. Without a pin, the policy's rule computes a need from the usage, and floors
+// raise that need. A floor is the least that the service should have for one cause, and a hold is a floor that only forbids a scale-down.
 //
-// The recommender makes pins of its own too. When a pin or a minimum has ended, a "revert" pin takes the service back to its earlier size
-// (override_revert.go).
+// Suppose that a service has 8 GiB, and is pinned to 2 GiB:
+//  1. Before the pin is made, Objections tells the person what speaks against it. The person can then force it.
+//  2. In each decision, findPins finds the pin in force, and pinned returns a floor at 2 GiB.
+//  3. withoutOverruled removes most other floors. A rescue, which is an urgent raise such as after an OOM kill, stays. Unless the pin is
+//     forced, a floor for a known need stays too: a service that uses 3 GiB keeps 3 GiB.
+//  4. capToPins lowers the rule's need to 2 GiB.
+//  5. If a rescue or a person later raises the service to 2.5 GiB, pinnedAmount makes that the pinned amount.
 //
-// The rule computes a need from the usage, and a floor is the least that the service should have for one cause. A hold is a floor that only
-// forbids a scale-down. A rescue is an urgent raise, such as after an OOM kill. Pins and minimums together are overrides.
+// That is an exact pin. A pin with AtLeast only adds its floor, and skips steps 3 to 5. The recommender also makes pins of its own: when an
+// override (a pin or a minimum) has ended, a "revert" pin takes the service back to its earlier size (override_revert.go).
 
 // Pin is a size that a person has given a service for some time. For each resource, the pin in force that began last decides.
 type Pin struct {
@@ -298,9 +302,9 @@ func (f *facts) limitObjectingFloor(floor Floor) Floor {
 
 // withPinnedAmounts returns s with the pinned amount of each pinned resource.
 //
-// Policy.fit rounds a need to the policy's steps, but accepts the current size as it is. The caller passes the result as that size, so that
-// a pin of 1100Mi is not rounded up. If a floor keeps a resource above its pin, the amount in s stays, because that amount must not be
-// rounded either.
+// The purpose is that a pin of 1100Mi is not rounded up to the policy's next step. Policy.fit rounds every amount except the one that it is
+// given as the current size, so the caller passes the result as that size. If a floor keeps a resource above its pin, the amount in s
+// stays, because that amount must not be rounded either.
 func (d *draft) withPinnedAmounts(s size.Size) size.Size {
 	for _, r := range size.Resources {
 		needsWholeCores := r == size.CPU && d.history.Pods.PinnedCores

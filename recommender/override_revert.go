@@ -18,11 +18,19 @@ import (
 // service that has come to use the extra, which is the 6 GiB that the override has added. Such a service is scaled down in the ordinary
 // way.
 //
-// After a revert, an unused override is erased from the copy of the history that decisions read, as if it had never happened.
+// No state is stored for this. Each decision works it out from the past sizes:
+//  1. findOverridePeriods finds the period in which overrides have set each resource. In the example, it began with the raise to 8 GiB, and
+//     stays open for as long as the service has them, even after the pin has ended.
+//  2. revertEndedOverrides asks three questions about an open period. Does no override ask for the amount any more (isOver)? Is the earlier
+//     amount still safe (mayRevert), which mainly means that the extra is unused (hasUsedExtra)? Would the service have stayed at 2 GiB or
+//     less without the override?
+//  3. If all answers are yes, the recommender makes a pin of its own at 2 GiB (newRevertPin). The code for pins then carries out the
+//     revert.
+//  4. Once the service is back at 2 GiB, the period has ended. If the extra was unused, findOverridePeriods erases the period from the copy
+//     of the history that decisions read, as if it had never happened.
 //
-// A pin is a size that a person has chosen, and a revert is carried out as a pin that the recommender makes itself. A slot is ten minutes
-// of usage. Capacity is the limit, or else the request. A setting is the configured heap or cache of the engine, the program in the
-// container.
+// A pin is a size that a person has chosen. A slot is ten minutes of usage. Capacity is the limit, or else the request. A setting is the
+// configured heap or cache of the engine, the program in the container.
 
 // cacheNoise is the factor by which resident memory plus page cache may exceed its earlier level before the extra counts as used.
 const cacheNoise = 1.05
@@ -288,7 +296,8 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 		// If the policy couples CPU and memory, either both are reverted or neither is.
 		if r := period.resource; !slices.ContainsFunc(f.policy.movingWith(r), keepsOverride) {
 			revert := f.newRevertPin(period, f.overrideAmount(r))
-			// A service that had too little under a pin may need even more than before, so its revert is only a floor.
+			// mayRevert lets a period with a shortage pass only if a pin has made the service smaller. Such a service may need even more
+			// than before, so its revert is only a lower bound.
 			revert.AtLeast = f.hasUsedExtra(period)
 			revert.mayNeedRestart = period.abandoned != nil
 			// Any pin that is still in force is only a lower bound, and the revert keeps it as floorPin.

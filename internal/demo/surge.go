@@ -42,13 +42,13 @@ func (d *demo) surge(ctx context.Context) (*Surge, error) {
 	}
 	began, limit := time.Now(), d.fleet.CPU(i).LimitMillis
 	s := &Surge{Service: fleet.SurgingService, DemandMillis: surgeFactor * limit, FromLimitMillis: limit}
-	d.say(bold, "%s cpu a surge of load: for a minute it needs %s", s.Service, cores(s.DemandMillis))
+	d.say(bold, "%s has a surge of load: for a minute it needs %s", s.Service, cores(s.DemandMillis))
 	d.fleet.Surge(i, float64(s.DemandMillis)/1000, began.Add(surgeLength))
 
 	// Until the limit covers the demand, the service uses its whole limit and is throttled all the time. The detector decides when that is
 	// worth a signal, as it does for real containers.
 	var detector recommender.CPUDetector
-	err := d.wait(ctx, "the service cpu enough CPU", func() error {
+	err := d.wait(ctx, "the service has enough CPU", func() error {
 		cpu := d.fleet.CPU(i)
 		s.ToLimitMillis, s.SignalToEnoughMillis = cpu.LimitMillis, time.Since(began).Milliseconds()
 		if cpu.LimitMillis >= s.DemandMillis {
@@ -61,7 +61,7 @@ func (d *demo) surge(ctx context.Context) (*Surge, error) {
 			}
 			s.Signals++
 		}
-		return errors.New("the agent cpu not posted a CPU limit that covers the load")
+		return errors.New("the agent has not posted a CPU limit that covers the load")
 	})
 	if err != nil {
 		return nil, err

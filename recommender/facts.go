@@ -73,7 +73,7 @@ func newFacts(p *Policy, h History) *facts {
 
 	// Prepare the past sizes, because everything else reads them. These calls find who made each change, drop the signals of releases that
 	// were rolled back, and find which amounts came from overrides. Finding who made a change needs all signals, so it comes first.
-	h.Changes = withAuthors(p, &h)
+	h.Changes = attributeChanges(p, &h)
 	f.forgetAbandonedReleases()
 	h.lasting = withoutTemporaryCPU(h.Changes)
 	f.findAdoptions()

@@ -14,7 +14,8 @@ import (
 // half, and the reads from disk afterwards show whether that has helped.
 //
 // The functions return floors, which are amounts that the service must at least have. "Capacity" is the memory limit, or the request if no
-// limit is known.
+// limit is known. A floor's cap is the capacity at which its raises stop. chosenChanges are the past changes of the capacity, without those
+// in which new pods only fell back to the size in their template.
 
 const (
 	thrashingBumpRatio = 1.5              // the factor of a raise; thrashing shows that memory is short, but not by how much
@@ -40,13 +41,16 @@ func thrashingFloor(f *facts) []Floor {
 	last := recent[len(recent)-1].Time
 	message, end := fmt.Sprintf("it was thrashing at its limit of %s on %s", Amount(size.Memory, capacity), Date(last)), last.Add(thrashingLifetime)
 	budget := f.memoryBudget()
-	most, whyNoMore := budget.cap(), "its raises have reached eight times its size"
-	// If the current capacity comes from a raise for thrashing that is not known to have helped, the lower cap (twice the size) applies.
+	most, whyNoMore := budget.cap(), "its raises have reached eight times its size" // the higher of the two caps
+	// If the current capacity comes from a raise for thrashing that is not known to have helped, the lower cap applies. That is
+	// capWithoutKill, twice the size.
 	if raises := h.thrashingRaises(); len(raises) > 0 && raises[len(raises)-1].to == capacity && most > capacity {
 		if useless := raises[len(raises)-1].whyUseless(); useless != "" {
 			most, whyNoMore = budget.capWithoutKill(), useless
 		}
 	}
+	// Check whether any raise fits under the cap. A limit that keeps its ratio to the request moves in large steps, so even the next step
+	// may be too high. limitedFloor then keeps the present memory, and reports that only a person can help.
 	if f.reachableCapacity(most) <= capacity {
 		message += ", and gets no more for that, as " + whyNoMore + "; its data may be far larger than its memory: set a larger size yourself"
 		return []Floor{f.limitedFloor(Reason{reason.ThrashingCap, message}, end)}
@@ -57,8 +61,9 @@ func thrashingFloor(f *facts) []Floor {
 	}}
 }
 
-// thrashingNeed returns the limit for a service that thrashed at the given time. Within a day of a scale-down, that is no more than the
-// previous limit, which is known to be enough. Otherwise each trial scale-down that fails would leave a database larger than it was.
+// thrashingNeed returns the limit for a service that thrashed at the given time. Within a day of a scale-down (probationTime), that is no
+// more than the previous limit, which is known to be enough. For example, a database is lowered from 10Gi to 8Gi, and thrashes. A raise by
+// half would give it 12Gi, so the attempt to save memory would leave it larger than it was.
 func (h *History) thrashingNeed(at time.Time) int64 {
 	capacity := h.capacity(size.Memory)
 	need := times(thrashingBumpRatio, capacity)
@@ -71,7 +76,8 @@ func (h *History) thrashingNeed(at time.Time) int64 {
 }
 
 // pastThrashingFloor keeps a scale-down 20 % above the highest limit at which the service has thrashed. It raises nothing. It lasts as long
-// as the floor for a failed scale-down does, which is up to 90 days.
+// as the floor for a failed scale-down does, which is up to 90 days. That is SignalLifetime, which scaleToMemoryWindow shortens in
+// proportion for a policy that looks at fewer days of memory usage than the usual 8.
 func pastThrashingFloor(f *facts) []Floor {
 	h, lifetime := f.history, f.history.scaleToMemoryWindow(SignalLifetime)
 	var worst Incident
@@ -99,14 +105,14 @@ type thrashingRaise struct {
 	resize
 
 	// base is the earlier capacity with which the raise is compared, to see whether it has helped. One raise alone may change too little to
-	// be measured. So in a series of raises that have not ended the thrashing, base is the last capacity that was at most half of the new
-	// one, or else the first of the series.
-	base             int64
-	readsAtBase      float64   // reads from disk per second of CPU, while it thrashed at base; 0 if unknown
-	readsAfter       float64   // the same, at the new capacity
-	until            time.Time // when the next resize came; zero if there is none
-	stillThrashes    bool      // the service thrashed at the new capacity too, within an hour
-	isLoweredFurther bool      // a later scale-down went to less than 20 % above the capacity before this raise
+	// be measured. So in a series of raises that have not ended the thrashing, the comparison spans a doubling where it can. In the series
+	// 4Gi, 6Gi, 9Gi, 13.5Gi, the raises to 6Gi and 9Gi have the base 4Gi, and the raise to 13.5Gi has the base 6Gi.
+	base          int64
+	readsAtBase   float64   // reads from disk per second of CPU, while it thrashed at base; 0 if unknown
+	readsAfter    float64   // the same, at the new capacity
+	until         time.Time // when the next resize came; zero if there is none
+	stillThrashes bool      // the service thrashed at the new capacity too, within an hour
+	wasTakenBack  bool      // a later scale-down went to less than 20 % (clearance) above the capacity before it
 }
 
 // thrashingRaises returns the raises for thrashing, oldest first. A raise is one for thrashing if the service thrashed at the old capacity
@@ -132,7 +138,7 @@ func (h *History) thrashingRaises() (raises []thrashingRaise) {
 		}
 		raises = append(raises, thrashingRaise{
 			resize: r, base: series[0].capacity, readsAtBase: series[0].reads, readsAfter: meanReads(after), stillThrashes: len(after) > 0,
-			isLoweredFurther: slices.ContainsFunc(resizes[i+1:], func(later resize) bool { return later.to < times(clearance, r.from) }),
+			wasTakenBack: slices.ContainsFunc(resizes[i+1:], func(later resize) bool { return later.to < times(clearance, r.from) }),
 		})
 		if i+1 < len(resizes) {
 			raises[len(raises)-1].until = resizes[i+1].time
@@ -192,7 +198,8 @@ func (h *History) provenThrashing(within time.Duration) []Incident {
 				isAroundRaise := t.Time.After(r.time.Add(-day)) && (r.until.IsZero() || t.Time.Before(r.until))
 				return isAtSizeOfSeries && isAroundRaise
 			}
-			// The thrashing stopped, but the added memory was never used, so the raise is not what stopped it.
+			// The thrashing stopped, but the added memory was never used, so the raise is not what stopped it. Some replicas
+			// may keep the old size for rolloutTime after the raise, so their thrashing counts as before it.
 			precedesRaise := nearly(capacity, r.from) && t.Time.Before(r.time.Add(rolloutTime))
 			return precedesRaise && !r.stillThrashes && h.wasUnused(&r)
 		})
@@ -201,10 +208,10 @@ func (h *History) provenThrashing(within time.Duration) []Incident {
 }
 
 // wasUnused reports whether the service has been measured for at least an hour since a raise, and has never used the added memory. After 8
-// days the usage of that time is gone. A later scale-down that took the raise back then shows that it was unused.
+// days (Window) the usage of that time is gone. A later scale-down that took the raise back then shows that it was unused.
 func (h *History) wasUnused(r *thrashingRaise) bool {
 	if h.Now.Sub(r.time) > Window {
-		return r.isLoweredFurther
+		return r.wasTakenBack
 	}
 	measured := 0
 	for _, slot := range h.Since(r.time) {
@@ -227,6 +234,7 @@ func directReads(f *facts) []Floor {
 		return nil
 	}
 	last, remedy := recent[len(recent)-1], "raise its buffer pool or cache"
+	// f.setting is the program's own memory setting, such as innodb_buffer_pool_size. Its value or even its name may be unknown.
 	if s := &f.setting; s.Bytes > 0 {
 		remedy = s.describe() + ": raise that"
 	} else if s.Name != "" {

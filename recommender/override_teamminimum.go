@@ -16,6 +16,7 @@ import (
 // the service has not used the added amount (override_revert.go). A team's minimum may last for months, in which replicas restart and usage
 // grows. So its revert is less strict: it takes away whatever part of the added amount the service does not need.
 //
+// The receiver f has the facts of one decision: the service's policy (its settings), its history, and what follows from those.
 // f.overridePeriods[r] is nil unless the present amount of resource r comes from an override. It records the amount from before the
 // overrides (before), and the amount to which a team's minimum has raised the resource (byTeam).
 
@@ -24,6 +25,8 @@ func teamMinimum(f *facts) (floors []Floor) {
 	for _, r := range size.Resources {
 		if amount := f.policy.teamsMin(r); amount > 0 && f.mayOverride(r) {
 			cause := Reason{reason.TeamMinimum, f.policy.describeMin(r, amount)}
+			// Raises of memory usually stop at a multiple of the service's size, but a minimum is uncapped. evidence is the amount that the
+			// explanation of the decision shows.
 			floors = append(floors, Floor{Resource: r, Amount: amount, Cause: cause, cap: uncapped, evidence: amount})
 		}
 	}
@@ -50,9 +53,9 @@ func (p *Policy) withoutTeamsMin(resources ...size.Resource) *Policy {
 	return &without
 }
 
-// doubtfulTeamMinimum returns the request to which a team's minimum has raised a resource, but only while the policy is in doubt, as when a
-// setting of the team is wrong. Otherwise it returns 0. A minimum with a typo is missing from the policy, although the team has not removed
-// it, so the service must keep that request.
+// doubtfulTeamMinimum guards against a typo in the team's settings. A minimum with a typo is missing from the policy, although the team has
+// not removed it, so the service must keep its request. While the policy has a remark about such a mistake (policyDoubt), this function
+// returns the request to which a team's minimum has raised a resource. Otherwise it returns 0.
 func (f *facts) doubtfulTeamMinimum(r size.Resource) int64 {
 	if f.overridePeriods[r] == nil || f.policy.policyDoubt().Code == "" {
 		return 0
@@ -65,15 +68,17 @@ func (f *facts) hasTeamMinimumEnded(r size.Resource) bool {
 	if f.overridePeriods[r] == nil || f.doubtfulTeamMinimum(r) > 0 {
 		return false
 	}
-	// A person's pin to an exact amount overrules the team's settings. If such a pin is on this resource, or on one that has to change
-	// together with it, the policy may lack the minimum although the team has not removed it.
+	// A person's pin to an exact amount overrules the team's settings, and does so by having the team's minimum taken out of f.policy. That
+	// happens for the pinned resource, and for those that have to change together with it. A missing minimum then does not mean that the
+	// team has removed it.
 	isPinnedByPerson := func(r size.Resource) bool { return f.exactPin(r) != nil && !f.isReverting(r) }
 	if slices.ContainsFunc(f.policy.movingWith(r), isPinnedByPerson) {
 		return false
 	}
 	before := f.sizeBeforeOverrides()
 	// The minimum has ended if the present minimums would not raise the earlier size as far as the team's minimum did.
-	withPresentMinimums := f.policy.fit(larger(f.policy.Min, before), before, allSizes()) // rounded to a size that the policy allows
+	atLeastMinimums := larger(f.policy.Min, before)
+	withPresentMinimums := f.policy.fit(atLeastMinimums, before, allSizes()) // rounded up to a size that the policy allows
 	return withPresentMinimums.Get(r) < f.overridePeriods[r].byTeam.Request
 }
 
@@ -91,7 +96,10 @@ func (f *facts) sizeBeforeOverrides() size.Size {
 
 // revertTeamMinimumsPartly handles a team's minimum that has ended, where the service cannot simply return to its earlier size, because its
 // usage has grown or it has had an incident such as a crash. For example, a minimum raised a service from 1Gi to 8Gi, and its usage and
-// floors now call for 3Gi. The service then goes down to 3Gi. That revert takes the form of a pin that no person has made.
+// floors now call for 3Gi. The service then goes down to 3Gi. To get there, the function adds a pin to 3Gi to the facts, as if a person had
+// set one, so that the code for pins makes the change.
+//
+// s has the functions that a decision goes through. They are run here in advance, to find out what the service needs.
 //
 // Two floors do not count here. One forbids a scale-down because it is unknown how much memory the program is configured to use, and the
 // other because the service is new. Both were just as true before the minimum.
@@ -109,14 +117,18 @@ func (f *facts) revertTeamMinimumsPartly(s *stages) {
 	floors := slices.DeleteFunc(f.findFloors(s.floors), func(floor Floor) bool {
 		return floor.Cause.Code == reason.SettingUnknown || floor.Cause.Code == reason.NewService
 	})
-	ordinary := s.recommend(f, floors)
+	withoutRevert := s.recommend(f, floors)
 	for _, r := range ended {
-		period, needed := f.overridePeriods[r], max(ordinary.Need.Get(r), ordinary.Recommended.Get(r))
+		// Need is what usage and floors ask for. Recommended is that amount after the policy's bounds and steps, and may be lower or
+		// higher.
+		period, needed := f.overridePeriods[r], max(withoutRevert.Need.Get(r), withoutRevert.Recommended.Get(r))
 		if max(needed, period.before.Request) >= f.lastingSize().Get(r) {
 			continue
 		}
 		revert := f.newRevertPin(period, needed)
-		revert.Limits, revert.mayNeedRestart = size.Limits{}, true // The service may need its present limit.
+		// The service may need its present limit, so the pin does not bring back the earlier one. Empty Limits leave the limit to the
+		// policy. And running replicas may rely on the memory that is taken away, as for a larger heap, so they may need a restart.
+		revert.Limits, revert.mayNeedRestart = size.Limits{}, true
 		if needed > max(period.before.Request, f.overrideAmount(r)) {
 			revert.Reason = fmt.Sprintf("%s, and it keeps the %s that it needs", f.describeEnd(r), Amount(r, needed))
 		}

@@ -179,7 +179,7 @@ func matchPastTargets(steps []resourceChange, past []PastTarget) []follow.Match 
 // withPastTargets returns a copy of the changes in which missing causes are filled in from the past targets. Without a cause, a step that
 // has followed a target would not be recognized as Tidemark's.
 func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
-	changes := withAuthors(p, h)
+	changes := attributeChanges(p, h)
 	for _, r := range size.Resources {
 		steps := slices.Collect(changesOf(changes, r))
 		for i, match := range matchPastTargets(steps, targets) {

@@ -22,6 +22,9 @@ import (
 // Without either, past_guess.go guesses. All other code only reads the answer.
 
 // Author says who has made a change of one resource.
+//
+// A person can be behind two of the authors. With AuthorPerson, they have edited the workload, and the size is meant to last. With
+// AuthorOverride, they have asked Tidemark for a size, which Tidemark takes back when that request ends.
 type Author uint8
 
 // The authors.
@@ -34,21 +37,23 @@ const (
 	AuthorTemplate               // new pods fell back to an earlier size, which nobody chose
 )
 
-// Authors returns the authors that Decide assumes for each of h.Changes, by resource.
+// Authors returns the authors that Decide assumes for each of h.Changes, by resource. It is for callers outside this package, which cannot
+// read Change.authors.
 func Authors(p *Policy, h *History) [][3]Author {
 	authors := make([][3]Author, len(h.Changes))
-	for i, change := range withAuthors(p, h) {
+	for i, change := range attributeChanges(p, h) {
 		authors[i] = change.authors
 	}
 	return authors
 }
 
-// withAuthors returns a copy of the changes in which each has its authors.
-func withAuthors(p *Policy, h *History) []Change {
+// attributeChanges returns a copy of the changes in which each has its authors. It takes them from the stored origin and cause, and guesses
+// those that these leave open.
+func attributeChanges(p *Policy, h *History) []Change {
 	changes := slices.Clone(h.Changes)
 	for _, r := range size.Resources {
 		g := authorGuesser{policy: p, history: h}
-		for rc := range changesWithAuthors(changes, r) {
+		for rc := range changesWithStoredAuthors(changes, r) {
 			if rc.author() == AuthorUnknown || rc.mayBeFallback() {
 				rc.change.authors[r] = g.guess(rc)
 			}
@@ -76,7 +81,8 @@ func (rc resourceChange) resize() resize {
 	return resize{rc.change.Time, rc.from.Request, rc.to.Request}
 }
 
-// raises reports whether the change adds anything. Removing a limit counts as a raise.
+// raises reports whether the change adds anything. Removing a limit counts as a raise. But a limit is also 0 when it is unknown, so the
+// removal counts only if the limits after the change are known.
 func (rc resourceChange) raises() bool {
 	if rc.from.Limit > 0 && rc.to.Limit == 0 {
 		return rc.change.Limits.Known
@@ -101,16 +107,21 @@ func (c *Change) setAmount(r size.Resource, amount follow.Amount) {
 func changesOf(changes []Change, r size.Resource) iter.Seq[resourceChange] {
 	return func(yield func(resourceChange) bool) {
 		var before *Change
-		// Once any change has a cause, targets were being stored, so they count as known for all later changes.
-		hasCauses := false
+		// The targets of a change's time are known if the change says so itself (TargetsKnown). They also count as known from the first
+		// change with a cause on, because that cause shows that targets were being stored.
+		hasSeenCause := false
 		for i := range changes {
 			change := &changes[i]
-			hasCauses = hasCauses || change.hasCause()
+			hasSeenCause = hasSeenCause || change.hasCause()
 			if change.amount(r) == (follow.Amount{}) {
 				continue
 			}
 			if before != nil && differ(before, change, r) {
-				if !yield(resourceChange{r, i, change, before.amount(r), change.amount(r), change.TargetsKnown || hasCauses}) {
+				rc := resourceChange{
+					resource: r, index: i, change: change, from: before.amount(r), to: change.amount(r),
+					hasKnownTargets: change.TargetsKnown || hasSeenCause,
+				}
+				if !yield(rc) {
 					return
 				}
 			}
@@ -127,8 +138,9 @@ func differ(a, b *Change, r size.Resource) bool {
 	return a.Size.Get(r) != b.Size.Get(r)
 }
 
-// changesWithAuthors is like changesOf, but first writes into each change the author that follows from its origin and cause.
-func changesWithAuthors(changes []Change, r size.Resource) iter.Seq[resourceChange] {
+// changesWithStoredAuthors is like changesOf, but first writes into each change the author that follows from its origin and cause. It does
+// not guess.
+func changesWithStoredAuthors(changes []Change, r size.Resource) iter.Seq[resourceChange] {
 	return func(yield func(resourceChange) bool) {
 		for rc := range changesOf(changes, r) {
 			rc.change.authors[r] = rc.storedAuthor()

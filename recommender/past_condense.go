@@ -81,11 +81,11 @@ func cpuChangesToKeep(changes []Change) []bool {
 		markInfrequentChanges(keep, list, func(c *Change) int64 { return c.Size.CPUMillis })
 		markInfrequentChanges(keep, list, func(c *Change) int64 { return c.Limits.CPUMillis })
 	}
-	authored := slices.Clone(changes) // a copy, because changesWithAuthors writes into each change who has made it
+	authored := slices.Clone(changes) // a copy, because changesWithStoredAuthors writes into each change who has made it
 	ownersCPU, highestLimit, hasCauses := lasting[0].cpu(), lasting[0].Limits.CPUMillis, false
 	// Another tool may resize a service all day, and each of its raises counts as a person's. Only the last one is the owner's size.
 	byIndex, lastByPerson := map[int]resourceChange{}, 0
-	for rc := range changesWithAuthors(authored, size.CPU) {
+	for rc := range changesWithStoredAuthors(authored, size.CPU) {
 		byIndex[rc.index] = rc
 		if rc.author() == AuthorPerson {
 			lastByPerson = rc.index

@@ -17,6 +17,9 @@ import (
 // change nothing about memory. Earlier releases do not. A rollback to one of them abandons the later release, and takes its kills, peaks
 // and raises out of the history. A release "was short" if it ran out of memory or was about to. The capacity is the limit, or else the
 // request.
+//
+// A release is "abandoned" from the time of such a rollback, which release.rolledBack records. Window is the 8 days for which usage counts,
+// and resizeTime is the two minutes that a new limit may take to reach the pods, and so the margin around the times of reports.
 
 // terminationTime is how long the last replica of a release may still be killed after the release is no longer reported as running.
 const terminationTime = 30 * time.Second
@@ -26,8 +29,8 @@ type Release struct {
 	Name string
 	// ShortBytes is the highest memory limit at which a replica of it has run out of memory or was about to, or else 0.
 	ShortBytes int64
-	// UsedBytes is the most memory that a replica of this release has used while another release was short. If it used as much as the
-	// other release had, the load may have caused the shortage, and the other release is not to blame.
+	// UsedBytes is the most memory that a replica of this release has used while another release was short. Suppose that release B is
+	// OOM-killed at 1Gi while release A uses 1Gi too. The load may then have caused the shortage, and B is not to blame.
 	UsedBytes int64
 }
 
@@ -66,7 +69,7 @@ func newReleaseLog(h *History) releaseLog {
 			r.end = report.Time
 		}
 		running = running[:0]
-		// newest is the order of the newest release in this report. hasRunLately says that this release also ran within the last 8 days.
+		// newest is the order of the newest release in this report. hasRunLately says that this release also ran earlier within the Window.
 		newest, hasRunLately := 0, false
 		for _, reported := range report.Releases {
 			r := log[reported.Name]
@@ -76,7 +79,8 @@ func newReleaseLog(h *History) releaseLog {
 			}
 			if r.order >= newest {
 				// A return to a release that has not run for longer than the Window is no rollback. The load may have grown since, and
-				// nothing shows that its old size would still be enough.
+				// nothing shows that its old size would still be enough. For a release that is seen for the first time, r.end is the zero
+				// time, so hasRunLately is false. For one that is still running, r.end was just set to the report's time.
 				newest, hasRunLately = r.order, report.Time.Sub(r.end) <= Window
 			}
 			r.ShortBytes, r.UsedBytes = max(r.ShortBytes, reported.ShortBytes), max(r.UsedBytes, reported.UsedBytes)
@@ -127,7 +131,7 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 			// terminating.
 			period.from, period.to = period.from.Add(-resizeTime), period.to.Add(resizeTime)
 			period.othersNeed = log.highestNeed(h.releasesBetween(period.from, period.to))
-		} else if i > 0 && slices.ContainsFunc(h.Releases[i-1].Releases, log.isKept) {
+		} else if i > 0 && slices.ContainsFunc(h.Releases[i-1].Releases, log.isNotAbandoned) {
 			// A kill in the first seconds may be that of a terminating pod of the previous release.
 			period.from = period.from.Add(terminationTime)
 		}
@@ -136,7 +140,7 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 	return periods
 }
 
-func (log releaseLog) isKept(r Release) bool { return log[r.Name].rolledBack.IsZero() }
+func (log releaseLog) isNotAbandoned(r Release) bool { return log[r.Name].rolledBack.IsZero() }
 
 // releasesBetween returns the reports of the releases that ran from one time to another.
 func (h *History) releasesBetween(from, to time.Time) []RunningReleases {
@@ -184,9 +188,11 @@ func (f *facts) abandonedRaise(rc resourceChange) *release {
 	return f.abandonedAt(rc.change.Time, rc.from.Capacity())
 }
 
-// forgetAbandonedReleases takes the OOM kills, other shortages and peaks that only abandoned releases have caused out of the history. It
-// marks their raises with AuthorOverride, the author of a size that a person has set for a limited time. Such a size is reverted when
-// nothing asks for it any more, so the size from before the release comes back at once.
+// forgetAbandonedReleases takes the OOM kills, other shortages and peaks that only abandoned releases have caused out of the history.
+//
+// It also has to undo the raises for those releases. For that it reuses the code for overrides, which are sizes that a person has set for a
+// limited time, and which are reverted when nothing asks for them any more. Although no person has made these raises, it marks them with
+// AuthorOverride. They then look like overrides that have ended, so the size from before the release comes back at once.
 func (f *facts) forgetAbandonedReleases() {
 	h := f.history
 	if len(h.Releases) < 2 {
@@ -251,7 +257,8 @@ func (f *facts) cutAbandonedPeaks() {
 	}
 }
 
-// rolledBack adds a remark, for a day after a rollback, that the shortages of the abandoned release no longer count.
+// rolledBack adds a remark, for a day after a rollback, that the shortages of the abandoned release no longer count. The remark is left out
+// while memory is being taken back to its earlier amount (isReverting), because that change has its own reason.
 func rolledBack(d *draft) {
 	r := d.lastRolledBack
 	if r == nil || d.history.Now.Sub(r.rolledBack) >= day || d.isReverting(size.Memory) {
@@ -302,22 +309,24 @@ func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
 	}
 	log, running := newReleaseLog(h), h.Releases[len(h.Releases)-1].Releases
 	// Find the later release that was short at the highest limit. Among equals the earliest wins, as the ones after it inherit its need.
-	neediest := log[running[0].Name]
+	// The search starts with the oldest running release. If no later one was short at a higher limit, nothing is earlier than the result.
+	mostShort := log[running[0].Name]
 	for _, r := range log {
 		isLater := r.order > log[running[0].Name].order && r.rolledBack.IsZero()
-		needsMore := r.ShortBytes > neediest.ShortBytes || (r.ShortBytes == neediest.ShortBytes && r.order < neediest.order)
+		needsMore := r.ShortBytes > mostShort.ShortBytes || (r.ShortBytes == mostShort.ShortBytes && r.order < mostShort.order)
 		if isLater && needsMore {
-			neediest = r
+			mostShort = r
 		}
 	}
-	earlier := slices.DeleteFunc(slices.Clone(running), func(r Release) bool { return log[r.Name].order >= neediest.order })
+	earlier := slices.DeleteFunc(slices.Clone(running), func(r Release) bool { return log[r.Name].order >= mostShort.order })
 	if len(earlier) == 0 {
 		return
 	}
 	afterRollback := *h
 	afterRollback.Releases = append(slices.Clip(h.Releases), RunningReleases{h.Now, earlier})
 	capacity := func(d *Decision) int64 { return max(d.Recommended.MemoryBytes, d.RecommendedLimits.MemoryBytes) }
-	if needed := capacity(new(decide(p, &afterRollback, &allStages))); needed < capacity(d) {
+	decisionAfterRollback := decide(p, &afterRollback, &allStages) // allStages has all steps of an ordinary decision.
+	if needed := capacity(&decisionAfterRollback); needed < capacity(d) {
 		d.EarlierReleases.MemoryBytes = needed
 		for _, r := range earlier {
 			d.EarlierReleases.Names = append(d.EarlierReleases.Names, r.Name)

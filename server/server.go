@@ -67,12 +67,12 @@ type Server struct {
 	components    ingest.Components    // the latest report of each source and agent
 	ready         atomic.Bool          // the state is loaded
 	start         time.Time
-	ledSince      time.Time   // when the state was loaded, and every service enqueued
-	problems      problems    // what the status shows
-	damage        damage      // broken parts of ClickHouse's tables
-	replica       replicaHold // whether a ClickHouse replica lags
-	burst         burst       // frees memory after large batches
-	rivals        rivals      // other servers on the same tables
+	ledSince      time.Time    // when the state was loaded, and every service enqueued
+	problems      problems     // what the status shows
+	damage        damage       // broken parts of ClickHouse's tables
+	replica       replicaBlock // whether a ClickHouse replica lags
+	burst         burst        // frees memory after large batches
+	rivals        rivals       // other servers on the same tables
 
 	externalURL *url.URL     // nil without --external-url
 	consoleURL  atomic.Value // string

@@ -10,8 +10,13 @@ import (
 )
 
 // This file decides in which order an agent changes services. There are four kinds of change, each with its own rate limit and queues:
-// rescues (urgent raises), surges (temporary CPU for sudden load), other changes of only temporary CPU, and all the rest. Within a kind,
-// scale-ups get their first attempt before other changes.
+//
+//   - Rescues are urgent raises, as after an OOM kill.
+//   - Surges add CPU at once for sudden load. That CPU is temporary.
+//   - Temporary changes are the changes of only that CPU which are not urgent, such as taking it back when the load is over.
+//   - All the rest are ordinary changes.
+//
+// Within a kind, scale-ups get their first attempt before other changes.
 
 // queue holds names of services.
 type queue = workqueue.TypedDelayingInterface[string]
@@ -65,11 +70,14 @@ func (a *Agent) firstQueue(s *service) queue {
 func (a *Agent) nextQueue(s *service, from queue) queue {
 	queues := a.queuesOf(s)
 	switch {
-	// The last attempt came from the queues of another kind: only the service's surge has been tried so far.
+	// The last attempt came from the queues of another kind. That happens when a recommendation has both a surge and a lasting change. The
+	// surge is tried first and alone, and the rest then still has to pass the rate limit of its own kind.
 	case !slices.Contains([]queue{queues.first, queues.retries, queues.steps}, from):
 		return queues.first
+	// The change has begun. An attempt that has not failed and still needs another one has left the change under way. And a service from
+	// the queue of steps has begun earlier, even if this step has failed.
 	case !s.failing || from == queues.steps:
-		return queues.steps // The change has begun.
+		return queues.steps
 	default:
 		return queues.retries
 	}

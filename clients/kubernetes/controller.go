@@ -42,6 +42,9 @@ import (
 // The agent (the package agent) receives the recommendations, limits the rate of changes, and reports their results to the server. A
 // "change" is the work on one recommendation, which may take many steps. Pods are resized in place, and the applied size is stored in an
 // annotation of the workload, the "note". An admission webhook gives that size to new pods.
+//
+// Two things can be "admitted": a pod by the API server's admission control, and a recommendation by the agent's rate limit. Fields named
+// admitted or Admitted mean the latter. An "operator" is a Kubernetes operator, which makes workloads from its custom resources.
 
 const (
 	reconcileWorkers = 8
@@ -81,7 +84,8 @@ type Options struct {
 // resizes that a kubelet has not put in force, and takes back temporary CPU that other pods need. It moves replicas that cannot get their
 // memory on their node, and restores the last size that ran if new pods cannot start.
 //
-// It implements agent.Mediator, agent.Replica and agent.Sizer.
+// It implements three optional interfaces of the agent. As an agent.Mediator, it can ask the agent for an earlier attempt. As an
+// agent.Replica, it can run in several processes, of which only one acts. As an agent.Sizer, it can tell the present size of a service.
 type Controller struct {
 	actuator *Actuator
 	options  Options
@@ -91,20 +95,25 @@ type Controller struct {
 	outages         sync.Map              // by service, the revision of the recommendation for which a missing or failing pod was reported
 	outcomes        sync.Map              // of outcome, by service
 	lastNewPods     sync.Map              // by workloadKey, when the webhook was last called for one of its pods
-	awaitedPods     sync.Map              // by workloadKey, since when the webhook has seen pods of which none was created
 	queue           workqueue.TypedDelayingInterface[workloadKey]
-	groupQueue      workqueue.TypedDelayingInterface[string] // the services that have groups: copies of their workload with another size
-	cgroups         *pods.Cgroups                            // the pods whose new memory limit the kubelet may not have put in force
-	admission       *admission                               // nil without a webhook
-	selection       *selection                               // nil without Options.NamespaceSelector
-	election        *election                                // nil without Options.Lease
-	hasSynced       atomic.Bool                              // the server has sent all recommendations
+	cgroups         *pods.Cgroups // the pods whose new memory limit the kubelet may not have put in force
+	admission       *admission    // nil without a webhook
+	selection       *selection    // nil without Options.NamespaceSelector
+	election        *election     // nil without Options.Lease
+	hasSynced       atomic.Bool   // the server has sent all recommendations
 	actions         *prometheus.CounterVec
 	nodes           nodeCache
 	version         versionCache
-	prober          *dryrun.Prober // asks by dry runs whether a size would be admitted
+	prober          *dryrun.Prober // asks by dry runs whether the API server would accept a size
 	sharer          *roomSharer    // keeps two services from counting on the same free capacity
 	newNamespace    chan struct{}  // signals that a namespace has to be watched
+
+	// awaitedPods has, by workloadKey, the time at which the webhook was called for a pod that has not appeared yet. The entry is deleted
+	// when any pod of the workload is created. An old entry thus shows that the API server has rejected the pods after the webhook.
+	awaitedPods sync.Map
+	// groupQueue has the services with groups. A group is a copy of the service's workload, such as a second Deployment, which the agent
+	// creates to run some replicas with another size.
+	groupQueue workqueue.TypedDelayingInterface[string]
 
 	refusedEvictions    *utilcache.Expiring // of evictionRefusal: the backoff of each pod whose eviction was refused
 	noteRemovals        *utilcache.Expiring // how often an operator has removed each note
@@ -138,7 +147,9 @@ func idOf(s *planner.Service) serviceID {
 type serviceState struct {
 	history  planner.History            // what the planner's last decision has left for its next one
 	admitted *tidemarkv1.Recommendation // the recommendation that has passed the agent's rate limit, until its change ends
-	hasLeft  bool                       // a step has succeeded since the workload opted out or its namespace stopped matching
+	// hasLeft says that a step has succeeded since the service began to leave. A service is leaving when its workload has opted out, or its
+	// namespace no longer matches the selector. Its steps then only undo the agent's changes.
+	hasLeft bool
 }
 
 // outcome is the result of a change that has ended in reconcile, and not in Apply. It is kept for the agent's next call of Apply, because a
@@ -176,6 +187,8 @@ func NewController(actuator *Actuator, options Options) *Controller {
 	k.refusedEvictions, k.volumeLimits, k.noteRemovals = utilcache.NewExpiring(), utilcache.NewExpiring(), utilcache.NewExpiring()
 	k.sizeRecords, k.verticalAutoscalers = utilcache.NewExpiring(), utilcache.NewExpiring()
 	k.prober = dryrun.NewProber(&probedCluster{actuator.Client, utilcache.NewExpiring()}, clock.RealClock{})
+	// admit counts the new pods that the webhook has sized. A nudge adds a few pages of memory, so that the kubelet applies a limit again.
+	// give_way takes temporary CPU back, because another pod needs the capacity.
 	for _, action := range []string{"admit", "resize", "nudge", "replace", "restore", "give_way", "move"} {
 		k.actions.WithLabelValues(action) // Export each counter from the start, as 0.
 	}
@@ -267,8 +280,8 @@ func (k *Controller) enqueueService(r *tidemarkv1.Recommendation) {
 	}
 }
 
-// HeedsNeedsRestart implements agent.Restarter. It marks the Controller as one that replaces pods, where lowering their memory in place is
-// not safe.
+// HeedsNeedsRestart implements agent.Restarter, and only marks the type. A recommendation has the flag NeedsRestart if lowering memory in
+// place is not safe. The server sends such scale-downs only to agents that promise to replace the pods then, as the Controller does.
 func (*Controller) HeedsNeedsRestart() {}
 
 // AppliesTemporaryCPU implements agent.InPlaceResizer.
@@ -382,10 +395,11 @@ func (k *Controller) recommendationsOf(w *pods.Workload) map[string]*tidemarkv1.
 
 // addStateTo adds what the Controller remembers to a snapshot for the planner.
 func (k *Controller) addStateTo(s *planner.Snapshot) {
+	// LoanPauses lists the nodes and quotas where no pod may have temporary CPU at the moment, because another pod needs the capacity.
 	s.Cgroups, s.LoanPauses = k.staleCgroups(s.Pods), k.sharer.loanPauses.Load()
 	started, pause := k.status()
 	s.Agent.Started, s.Agent.Pause = k.election.actsSince(started), pause
-	s.HasLostPod = k.hasLostPod(s.Workload)
+	s.HasLostPod = k.hasLostPod(s.Workload) // The webhook has seen a new pod that the API server then did not create.
 	if called, ok := k.lastNewPods.Load(keyOf(s.Workload)); ok {
 		s.LastNewPod = called.(time.Time)
 	}
@@ -454,13 +468,14 @@ func (k *Controller) apply(ctx context.Context, r *tidemarkv1.Recommendation, st
 		return nil, nil, err
 	}
 	// Waiting for the lock and the reads may have taken a while, so a newer recommendation may have arrived. The planner gets both, and
-	// follows r only as far as the newer one has the same target.
+	// follows r only as far as the newer one has the same target. isConfirmed says that the server has not withdrawn the recommendation.
+	// The agent checks that before it calls Apply, so the step need not ask again.
 	s.Recommendation, s.Admitted, s.isConfirmed = cmp.Or(k.latest(r.GetService()), r), r, true
-	action, err := state.runStep(ctx, s)
-	if endsChange(&action, err) {
+	decision, err := state.runStep(ctx, s)
+	if endsChange(&decision, err) {
 		k.enqueue(keyOf(s.Workload)) // Only reconcile updates the workload's warnings in the agent's status.
 	}
-	return s.toApplyResult(&action, err)
+	return s.toApplyResult(&decision, err)
 }
 
 // runStep runs a step with what is remembered of its service, and remembers the result.
@@ -468,13 +483,13 @@ func (w *workloadState) runStep(ctx context.Context, s *step) (planner.Decision,
 	id := idOf(&s.Service)
 	last := w.services[id]
 	s.History, s.Admitted = last.history, cmp.Or(s.Admitted, last.admitted)
-	action, err := s.run(ctx)
+	decision, err := s.run(ctx)
 	next := serviceState{history: s.History, hasLeft: s.IsLeaving && (last.hasLeft || err == nil)}
-	if action.HasActiveChange && !endsChange(&action, err) {
+	if decision.HasActiveChange && !endsChange(&decision, err) {
 		next.admitted = s.Admitted
 	}
 	w.services[id] = next
-	return action, err
+	return decision, err
 }
 
 // containersOf returns the containers of a workload for which the agent has taken a step.
@@ -488,11 +503,11 @@ func (w *workloadState) containersOf(workload *pods.Workload) (containers []stri
 }
 
 // endsChange reports whether a step has ended its change, by completing or refusing it.
-func endsChange(action *planner.Decision, err error) bool {
+func endsChange(decision *planner.Decision, err error) bool {
 	if err != nil {
 		return isRefused(err)
 	}
-	return action.Outcome == planner.Done || action.Outcome == planner.Refuse
+	return decision.Outcome == planner.Done || decision.Outcome == planner.Refuse
 }
 
 // reconcile takes a step for each service of a workload after an event. It returns how soon the workload should be reconciled again if no
@@ -511,36 +526,39 @@ func (k *Controller) reconcile(ctx context.Context, key workloadKey, state *work
 	var failures, problems, warnings error
 	for _, service := range services {
 		s := k.stepFor(service)
-		// If the workload has opted out or its namespace no longer matches, the step only undoes the agent's own changes.
+		// If the workload has opted out or its namespace no longer matches, the step only undoes the agent's own changes. Once a step has
+		// done that, stop if another agent has begun to size the service, or this agent would undo that agent's changes too.
 		s.IsLeaving = service.Workload.OptedOut() || !k.Covers(key.namespace)
 		if s.IsLeaving && state.services[idOf(&service)].hasLeft && s.isTakenOver() {
 			continue
 		}
-		action, err := state.runStep(ctx, s)
+		decision, err := state.runStep(ctx, s)
 		if err != nil {
 			failures, again = errors.Join(failures, err), min(again, 5*planner.PollInterval)
 		}
-		if err == nil && !action.HasActiveChange { // During a change, the agent calls Apply again and reports its result.
-			k.reportOutage(s, action.Outage)
-			again = min(again, action.Delay)
+		if err == nil && !decision.HasActiveChange { // During a change, the agent calls Apply again and reports its result.
+			k.reportOutage(s, decision.Outage) // Outage says why the workload lacks a pod, or why a pod is still OOM-killed.
+			again = min(again, decision.Delay) // Delay is when the next step is due.
 		}
-		hasEndedChange := action.HasActiveChange && endsChange(&action, err)
+		hasEndedChange := decision.HasActiveChange && endsChange(&decision, err)
 		if hasEndedChange {
-			size, limits, err := s.toApplyResult(&action, err)
+			size, limits, err := s.toApplyResult(&decision, err)
 			k.outcomes.Store(s.Admitted.GetService(), outcome{s.Admitted, size, limits, err})
 		}
-		// host is the agent that runs this Controller, if any. Have it call Apply at once, to fetch the outcome of the change, or to start
-		// an urgent scale-up that has waited too long.
-		if host := k.sharer.host.Load(); host != nil && (hasEndedChange || action.IsRescueOverdue) {
+		// host is the agent that runs this Controller, if any. Attach has stored it in k.sharer. Have it call Apply at once, to fetch the
+		// outcome of the change, or to start an urgent scale-up that has waited too long.
+		if host := k.sharer.host.Load(); host != nil && (hasEndedChange || decision.IsRescueOverdue) {
 			host.Hurry(service.Recommendation.GetService())
 		}
-		again = min(again, action.Revisit)
+		again = min(again, decision.Revisit) // Unlike Delay, Revisit also counts during a change.
 		// If an operator keeps removing the note, the agent warns of that, and keeps a copy of the note in memory for a while.
 		undoneNote := s.describeUndoneNote()
 		if undoneNote != "" {
 			again = min(again, removalTime/2) // No event tells when the copy of the note in memory expires.
 		}
-		problems, warnings = s.appendMessage(problems, action.Problem), s.appendMessage(s.appendMessage(warnings, action.Warning), undoneNote)
+		// Both go into the agent's status. A problem means that a container has less than it needs, and a warning is a lesser fault.
+		problems = s.appendMessage(problems, decision.Problem)
+		warnings = s.appendMessage(s.appendMessage(warnings, decision.Warning), undoneNote)
 	}
 	k.options.Monitor.SetProblem(fmt.Sprint(key), problems)
 	k.options.Monitor.SetWarning(fmt.Sprint(key), warnings)
@@ -608,9 +626,11 @@ func (k *Controller) findServices(ctx context.Context, key workloadKey, state *w
 	return services, err
 }
 
-// Size returns the present size of a service, for the agent to report to the server. It returns nil if that is not needed, because the
-// program that collects the service's usage (its source) reports the workload and its size. It also returns nil for a DaemonSet that is
-// split by node pool. New pods that the agent is about to resize do not count. Where the agent may not watch pods, it asks the API server.
+// Size returns the present size of a service, for the agent to report to the server. New pods that the agent is about to resize do not
+// count. The pods come from the caches, or from the API server in a namespace where the agent may not watch them.
+//
+// The program that collects a service's usage (its source) may report the workload and its size already. In a namespace with caches, Size
+// then returns nil, as no second report is needed. It also returns nil for a DaemonSet that is split by node pool.
 func (k *Controller) Size(ctx context.Context, service string) (*tidemarkv1.Size, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()

@@ -14,24 +14,30 @@ import (
 // as during a rollout or after a resize that has not reached a cgroup. This file handles the OOM kills of such pods, and describes them in
 // labels of the service.
 //
-// The agent is the component that resizes pods. If a resize has not reached the cgroup, the agent repairs that by adding a few pages of
-// memory, which makes the kubelet resize again. WithoutNudges removes those pages from an amount.
+// The agent is the component that resizes pods. If a resize has not reached the cgroup, the agent repairs that with a "nudge": it adds a
+// few pages of memory, which makes the kubelet resize again. WithoutNudges removes those pages from a limit, so that the limit can be
+// compared with a size.
+//
+// The caller merges the maps of labels that the functions return, and drops empty values. So an empty value and a nil map both mean no
+// label.
 
 // KilledContainer is a container of a live pod that has run out of memory.
 type KilledContainer struct {
 	Pod, Container string
 	MemoryLimit    int64 // in force now, which may be more than at the kill; 0 if there is none
 
-	AtOwnersLimit  bool  // its last kill was at MemoryLimit, and that limit is from its manifest, not from the agent
+	// AtOwnersLimit says that its last kill was at MemoryLimit, and that the workload's owner has set this limit, and not the agent.
+	AtOwnersLimit  bool
 	ConfirmedLimit int64 // the limit of its last kill, if the cgroup has shown that a resize to that limit took effect; else 0
 	HasStaleLimit  bool  // the pod's cgroup has a lower limit than its spec
 }
 
 // wasKilledAbove reports whether a container with these resources was killed at a limit from its manifest that is above the memory last
-// reported for its service. That happens when a rollout to a larger size is OOM-killed too.
-func (w *Workload) wasKilledAbove(c Container, service *tidemarkv1.Allocation) bool {
-	capacity := cmp.Or(service.GetLimits().GetMemoryBytes(), service.GetSize().GetMemoryBytes())
-	if !Exists(service) || c.MemoryLimit <= capacity {
+// reported for its service. That happens when a rollout to a larger size is OOM-killed too. The caller then reports the larger size for the
+// service at once, although other pods still have the old one. reported is what was last reported.
+func (w *Workload) wasKilledAbove(c Container, reported *tidemarkv1.Allocation) bool {
+	capacity := cmp.Or(reported.GetLimits().GetMemoryBytes(), reported.GetSize().GetMemoryBytes())
+	if !Exists(reported) || c.MemoryLimit <= capacity {
 		return false
 	}
 	return slices.ContainsFunc(w.Killed, func(killed KilledContainer) bool {
@@ -48,7 +54,9 @@ func (w *Workload) confirmedKillLabels(container string) map[string]string {
 			continue
 		}
 		if killed.HasStaleLimit {
-			return nil // The label is about the whole service, and would end the repair of this pod too.
+			// The raise has not reached this pod's cgroup, so the agent still has to repair it. The label applies to all pods of the
+			// service, so setting it for another pod would keep the agent from that.
+			return nil
 		}
 		highest = max(highest, killed.ConfirmedLimit)
 	}
@@ -59,15 +67,16 @@ func (w *Workload) confirmedKillLabels(container string) map[string]string {
 }
 
 // undersizedLabels returns a label that names a pod that was OOM-killed and still has less memory than its service. previous has the labels
-// that were last reported. A service keeps its size while any pod has it, so the size alone does not show that a rollout or a rollback has
-// started another pod too small.
+// that were last reported. The size of a service does not show such a pod: it is reported as 4Gi for as long as any pod has 4Gi, even if a
+// rollout or a rollback has started another pod with 1Gi.
 //
-// When the last such pod is raised or gone, the labels record the time. The server then knows that the kills up to it are over.
-func (w *Workload) undersizedLabels(container string, service Resources, previous map[string]string) map[string]string {
+// When the last such pod is raised or gone, the label UndersizedUntil records the time, and later calls keep it. The server then knows that
+// the earlier kills at a smaller limit no longer point to a pod that needs a raise.
+func (w *Workload) undersizedLabels(container string, serviceSize Resources, previous map[string]string) map[string]string {
 	var undersized []string
 	for _, killed := range w.Killed {
 		limit := WithoutNudges(killed.MemoryLimit)
-		isSmaller := limit > 0 && limit < cmp.Or(service.MemoryLimit, service.MemoryRequest)
+		isSmaller := limit > 0 && limit < cmp.Or(serviceSize.MemoryLimit, serviceSize.MemoryRequest)
 		if killed.Container == container && isSmaller {
 			undersized = append(undersized, killed.Pod)
 		}

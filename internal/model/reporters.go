@@ -9,17 +9,24 @@ import (
 )
 
 // This file says who has reported a size or a conflict. A component is a source, which reports workloads and their usage to the server, or
-// an agent, which resizes them. Each container of a workload is reported under a name, its service. A conflict arises when two workloads
-// map to the same service.
+// an agent, which resizes them. Each container of a workload is reported under a name, its service.
 //
-// Some stored conflicts name their reporter only in their text, and a component need not state its kind. So each function reads the field
-// first, and parses the text or the name only if the field is empty. No other file may depend on the wording of those texts.
+// A conflict arises when two workloads map to the same service. If they come from two different sources, the conflict has a reporter, which
+// is whoever has found it: the server, or the second source.
+//
+// Two fields may be empty: Service.ConflictReporter in some stored rows, and Component.Kind, which a component need not state. The
+// functions then fall back on parsing the conflict's text or the component's name. No other file may depend on the wording of those texts.
 
+// The text of a conflict has one of two forms. The server writes the first. The rival source writes the second, and so names itself last:
+//
+//	two sources report it: WORKLOAD (OWNER) and WORKLOAD (RIVAL)
+//	WORKLOAD (reported by OWNER) and WORKLOAD (reported by RIVAL)
 const (
 	serverConflictPrefix = "two sources report it: "
-	reporterPrefix       = " (reported by "
-	namespacesSeparator  = " in "
+	reportedByPrefix     = " (reported by " // The closing bracket follows the name of the source.
 )
+
+const namespacesSeparator = " in "
 
 // ServerReporter is the ConflictReporter of the conflicts that the server finds.
 const ServerReporter = "server"
@@ -32,8 +39,8 @@ func IsSource(c *tidemarkv1.Component) bool {
 	return c.GetKind() == tidemarkv1.ComponentKind_COMPONENT_KIND_SOURCE
 }
 
-// PublicName returns the name of a component without the " in NAMESPACES" that NameInNamespaces appends. report is the component's latest
-// status report, or nil if it has not sent one.
+// PublicName returns the name of a component for texts that other teams may read, which must not reveal the component's namespaces. So it
+// lacks the " in NAMESPACES" that NameInNamespaces appends. report is the component's latest status report, or nil if it has not sent one.
 func PublicName(name string, report *tidemarkv1.Component) string {
 	if report.GetKind() == tidemarkv1.ComponentKind_COMPONENT_KIND_UNSPECIFIED {
 		name, _, _ = strings.Cut(name, namespacesSeparator)
@@ -54,7 +61,7 @@ func HasPublicName(name, publicName string) bool {
 
 // Reporter returns who has found a conflict between two sources, or "" if the service has no such conflict.
 func (s *Service) Reporter() string {
-	switch i := strings.LastIndex(s.Conflict, reporterPrefix); {
+	switch i := strings.LastIndex(s.Conflict, reportedByPrefix); {
 	case s.Conflict == "":
 		return ""
 	case s.ConflictReporter != "":
@@ -62,7 +69,7 @@ func (s *Service) Reporter() string {
 	case strings.HasPrefix(s.Conflict, serverConflictPrefix):
 		return ServerReporter
 	case i >= 0:
-		return strings.TrimSuffix(s.Conflict[i+len(reporterPrefix):], ")")
+		return strings.TrimSuffix(s.Conflict[i+len(reportedByPrefix):], ")")
 	default:
 		return ""
 	}
@@ -75,5 +82,6 @@ func DescribeConflict(reporter string, owned *tidemarkv1.Workload, owner string,
 	if reporter == ServerReporter {
 		return fmt.Sprintf("%s%s (%s) and %s (%s)", serverConflictPrefix, DescribeWorkload(owned), owner, DescribeWorkload(claimed), rival)
 	}
-	return fmt.Sprintf("%s%s%s) and %s%s%s)", DescribeWorkload(owned), reporterPrefix, owner, DescribeWorkload(claimed), reporterPrefix, rival)
+	reportedBy := func(source string) string { return reportedByPrefix + source + ")" }
+	return DescribeWorkload(owned) + reportedBy(owner) + " and " + DescribeWorkload(claimed) + reportedBy(rival)
 }

@@ -18,24 +18,27 @@ import (
 )
 
 // This file reads recorded usage that a user has exported from their monitoring: a CSV file from Grafana, or the JSON response to a range
-// query in Prometheus.
+// query in Prometheus. A service is what gets one size, such as one container of a workload. The labels of a series give its name.
 
 const (
 	unknownResource size.Resource = -1
 
-	// These are parts of error messages.
-	nameTheResource = "does not say what it measures: pass it to `tidemark backtest` as --cpu-usage FILE (in cores) or " +
+	// These are the ends of error messages, which tell the user what to do.
+	unknownResourceAdvice = "does not say what it measures: pass it to `tidemark backtest` as --cpu-usage FILE (in cores) or " +
 		"--memory-usage FILE (in bytes)"
-	aggregate = "query one series for each service, such as sum by (namespace, workload) (...)"
+	oneSeriesAdvice = "query one series for each service, such as sum by (namespace, workload) (...)"
 )
 
 var (
-	jsonObject    = regexp.MustCompile(`^\s*\{\s*["}]`)
+	// jsonObject matches the beginning of a file that is JSON, and not CSV.
+	jsonObject = regexp.MustCompile(`^\s*\{\s*["}]`)
+	// jsonAfterText matches a response of Prometheus that begins on a later line, as below a comment. Such a file gets its own error.
 	jsonAfterText = regexp.MustCompile(`(?m)^\s*\{\s*"(status|data)"`)
-	seriesLegend  = regexp.MustCompile(`^([\w:]*)\{(.*)\}$`) // how Grafana names a series by default
-	legendLabel   = regexp.MustCompile(`([\w.]+)="([^"]*)"`)
-	cpuMetric     = regexp.MustCompile(`cpu_usage_seconds_total:.*rate|^cpu_cores$`)
-	memoryMetric  = regexp.MustCompile(`memory_(working_set_bytes|usage_bytes|rss)|resident_memory_bytes|^mem_bytes$`)
+
+	seriesLegend = regexp.MustCompile(`^([\w:]*)\{(.*)\}$`) // how Grafana names a series by default
+	legendLabel  = regexp.MustCompile(`([\w.]+)="([^"]*)"`)
+	cpuMetric    = regexp.MustCompile(`cpu_usage_seconds_total:.*rate|^cpu_cores$`)
+	memoryMetric = regexp.MustCompile(`memory_(working_set_bytes|usage_bytes|rss)|resident_memory_bytes|^mem_bytes$`)
 )
 
 // export reads one exported file. Each time series in it is about one resource of one service.
@@ -66,9 +69,9 @@ func (e *export) identify(labels map[string]string) (seriesKey, error) {
 	case e.resource != unknownResource && key.resource != e.resource:
 		return key, fmt.Errorf("%.100q measures %s, not %s", metric, key.resource, e.resource)
 	case key.service == "":
-		return key, fmt.Errorf("the labels %.200q do not name a service: %s", strings.Join(slices.Sorted(maps.Keys(labels)), ", "), aggregate)
+		return key, fmt.Errorf("the labels %.200q do not name a service: %s", strings.Join(slices.Sorted(maps.Keys(labels)), ", "), oneSeriesAdvice)
 	case e.seen[key]:
-		return key, fmt.Errorf("%.100q has several series: %s", key.service, aggregate)
+		return key, fmt.Errorf("%.100q has several series: %s", key.service, oneSeriesAdvice)
 	}
 	e.seen[key] = true
 	return key, nil
@@ -83,6 +86,7 @@ func serviceName(labels map[string]string) string {
 	name, namespace := "", labels["namespace"]
 	switch {
 	case len(others) == 0:
+		// The query has summed up a whole namespace, or everything. That sum is treated as one service, which needs some name.
 		return cmp.Or(namespace, "total")
 	case len(others) == 1:
 		name = slices.Collect(maps.Values(others))[0]
@@ -118,7 +122,7 @@ func (e *export) readGrafana(t *csvfile.Table) error {
 				key.resource = resourceOfUnit(t.Unit(column))
 			}
 			if key.resource == unknownResource {
-				return fmt.Errorf("%s looks like a Grafana export with a column for each service, but %s; %s", e.path, nameTheResource, usageColumns)
+				return fmt.Errorf("%s looks like a Grafana export with a column for each service, but %s; %s", e.path, unknownResourceAdvice, usageColumns)
 			}
 			row := empty
 			row.amounts[key.resource], _ = t.Amount(column, quantities[key.resource])
@@ -161,7 +165,8 @@ func resourceOfUnit(unit string) size.Resource {
 
 var errNotRangeQuery = errors.New("this JSON is not the response to a range query: save that of Prometheus' /api/v1/query_range, or use CSV")
 
-// readPrometheus reads the response of /api/v1/query_range, one series at a time.
+// readPrometheus reads the response of /api/v1/query_range, one series at a time. Despite its package, csvfile.File is a reader for any
+// text file. It decompresses the file, and limits the length of a record so that a parser cannot use up the memory.
 func (e *export) readPrometheus(file *csvfile.File) error {
 	decoder := json.NewDecoder(file)
 	err := e.readObject(file, decoder, "")
@@ -176,7 +181,8 @@ func (e *export) readPrometheus(file *csvfile.File) error {
 	case decoder.More():
 		err = errors.New("more text follows the JSON: save each response in its own file")
 	}
-	if err != nil && !strings.HasPrefix(err.Error(), e.path+":") { // the sorter names the file itself
+	// Put the path before the message. An error from e.samples.add begins with the path already.
+	if err != nil && !strings.HasPrefix(err.Error(), e.path+":") {
 		return fmt.Errorf("%s: %w", e.path, err)
 	}
 	return err
@@ -244,7 +250,7 @@ func (e *export) readSeries(decoder *json.Decoder) error {
 		return err
 	}
 	if key.resource == unknownResource {
-		return errors.New("this is a response of Prometheus' query_range, but it " + nameTheResource)
+		return errors.New("this is a response of Prometheus' query_range, but it " + unknownResourceAdvice)
 	}
 	for _, pair := range series.Values {
 		at, _ := strconv.ParseFloat(string(pair[0]), 64)

@@ -142,7 +142,7 @@ func TestKillDoesNotWaitForTheScrapesOfOtherNodes(t *testing.T) {
 				left = name
 			}
 		}
-		s.addSignalsLocked([]*signal{{replica: &replica{pod: &pod{node: left}}, killed: &containerRun{}}})
+		s.addSignalsLocked([]*signal{{replica: &replica{pod: &pod{node: left}}, undecidedRun: &containerRun{}}})
 		s.mu.Unlock()
 		synctest.Wait()
 		_, isScraped := hanging.Load(left)

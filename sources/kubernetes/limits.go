@@ -30,19 +30,19 @@ type limitHistory struct {
 // revision is the memory limits that a pod was given in one resize, or at its creation. They include nudges: single pages that the agent
 // adds to a limit so that the kubelet applies it again. So two revisions that differ only by a nudge can be told apart in the cgroup.
 type revision struct {
-	since      time.Time // the earliest time at which it may have been in force; zero for the limits at creation
-	pending    time.Time // when a status last showed a running container that still had a lower limit
-	containers []int64   // the limit of each container, in the pod's order
-	pod        int64     // the limit that the pod's cgroup should have
-	confirmed  time.Time // when the source learned that it reached the pod's cgroup; zero if it has not
-	wasRead    bool      // a scrape of the cgroup has confirmed it, and not only the pod's status
+	since             time.Time // the earliest time at which it may have been in force; zero for the limits at creation
+	lastSeenUnapplied time.Time // when a status last showed a running container that still had a lower limit
+	containerLimits   []int64   // the limit of each container, in the pod's order
+	pod               int64     // the limit that the pod's cgroup should have
+	confirmed         time.Time // when the source learned that it reached the pod's cgroup; zero if it has not
+	wasRead           bool      // a scrape of the cgroup has confirmed it, and not only the pod's status
 }
 
 // record adds a revision for a version of the pod, unless its limits are the same as before.
 func (h *limitHistory) record(p *pod, now time.Time) {
 	next := revision{since: now, pod: p.memoryLimit}
 	for _, c := range p.containers {
-		next.containers = append(next.containers, c.memoryLimit)
+		next.containerLimits = append(next.containerLimits, c.acceptedMemoryLimit)
 	}
 	switch {
 	// The pod is not scheduled yet, or is seen for the first time and was never resized. Its cgroup is created with these limits.
@@ -52,7 +52,7 @@ func (h *limitHistory) record(p *pod, now time.Time) {
 	// The pod was resized before the source first saw it. The time of that resize is rounded down to whole seconds.
 	case len(h.revisions) == 0:
 		next.since = p.resized.Add(time.Second)
-	case slices.Equal(h.latest().containers, next.containers):
+	case slices.Equal(h.latest().containerLimits, next.containerLimits):
 		return
 	}
 	h.revisions = append(h.revisions, next)
@@ -76,7 +76,7 @@ func (h *limitHistory) latest() *revision { return &h.revisions[len(h.revisions)
 // confirmReported confirms the newest revision whose limits are those in the pod's status.
 func (h *limitHistory) confirmReported(p *pod, now time.Time) {
 	for i, r := range slices.Backward(h.revisions) {
-		if slices.EqualFunc(r.containers, p.containers, func(limit int64, c container) bool { return limit == c.reported.MemoryLimit }) {
+		if slices.EqualFunc(r.containerLimits, p.containers, func(limit int64, c container) bool { return limit == c.reported.MemoryLimit }) {
 			h.revisions[i].confirmed = now
 			// since had been moved into the future, in the belief that the kubelet would need longer.
 			if r.since.After(now) {
@@ -121,17 +121,17 @@ func (h *limitHistory) checkUnexpected(limit int64, began time.Time) {
 		// Add a revision for the limits before that resize. Nobody knows which container was raised, so each is taken to have had less by
 		// the whole difference.
 		earlier := revision{since: first.since, pod: limit, confirmed: began}
-		for _, containerLimit := range first.containers {
-			earlier.containers = append(earlier.containers, max(0, containerLimit-(first.pod-limit)))
+		for _, containerLimit := range first.containerLimits {
+			earlier.containerLimits = append(earlier.containerLimits, max(0, containerLimit-(first.pod-limit)))
 		}
 		h.revisions = slices.Insert(h.revisions, 0, earlier)
 	}
 }
 
-// assume confirms the last resize that was made while a container was running, without direct evidence. during is that run of the
+// assumeApplied confirms the last resize that was made while a container was running, without direct evidence. during is that run of the
 // container, from its start to its end. It does so only if the kubelet had at least a second (fastResize) to apply the resize before the
 // run ended, and the cgroup has not been read since that second.
-func (h *limitHistory) assume(during containerRun) {
+func (h *limitHistory) assumeApplied(during containerRun) {
 	for i, r := range slices.Backward(h.revisions) {
 		if r.since.After(during.finished) {
 			continue
@@ -144,15 +144,15 @@ func (h *limitHistory) assume(during containerRun) {
 	}
 }
 
-// at returns the limit that was in force for a container, given by its index, at a time. It is 0 if the container had none or nobody knows.
-// If a raise from before that time is still unconfirmed, the result is the limit before the raise, and certain is false.
-func (h *limitHistory) at(container int, t time.Time) (limit int64, certain bool) {
+// inForceAt returns the limit that was in force for a container, given by its index, at a time. It is 0 if the container had none or nobody
+// knows. If a raise from before that time is still unconfirmed, the result is the limit before the raise, and certain is false.
+func (h *limitHistory) inForceAt(container int, t time.Time) (limit int64, certain bool) {
 	var requested, confirmed int64
 	for _, r := range h.revisions {
 		if r.since.After(t) {
 			break
 		}
-		requested = kube.WithoutNudges(r.containers[container])
+		requested = kube.WithoutNudges(r.containerLimits[container])
 		if !r.confirmed.IsZero() {
 			confirmed = requested
 		}
@@ -160,20 +160,20 @@ func (h *limitHistory) at(container int, t time.Time) (limit int64, certain bool
 	return min(requested, confirmed), requested <= confirmed
 }
 
-// hasReadResize reports whether the pod's cgroup has shown that a resize of a container to a limit took effect.
-func (h *limitHistory) hasReadResize(container int, limit int64) bool {
+// hasScrapedResize reports whether the pod's cgroup has shown that a resize of a container to a limit took effect.
+func (h *limitHistory) hasScrapedResize(container int, limit int64) bool {
 	return slices.ContainsFunc(h.revisions, func(r revision) bool {
 		isResize := !r.since.IsZero()
-		return isResize && r.wasRead && kube.WithoutNudges(r.containers[container]) == limit
+		return isResize && r.wasRead && kube.WithoutNudges(r.containerLimits[container]) == limit
 	})
 }
 
-// requestedAt returns the limit that the spec gave a container which started at a time, or 0 if it had none or nobody knows. The
+// inSpecAt returns the limit that the spec gave a container which started at a time, or 0 if it had none or nobody knows. The
 // container's own cgroup has that limit, whatever became of the pod's.
-func (h *limitHistory) requestedAt(container int, started time.Time) (limit int64) {
+func (h *limitHistory) inSpecAt(container int, started time.Time) (limit int64) {
 	for _, r := range h.revisions {
 		if r.since.Before(started) {
-			limit = kube.WithoutNudges(r.containers[container])
+			limit = kube.WithoutNudges(r.containerLimits[container])
 		}
 	}
 	return limit

@@ -71,13 +71,13 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 		m.childKill, state.childKills = nil, m.run
 	}
 	if now.oomEvents > before.oomEvents {
-		limit, _ := r.limits.at(container, before.time)
+		limit, _ := r.limits.inForceAt(container, before.time)
 		m.childKill = &signal{replica: r, container: container, metric: model.MetricMemoryKill, time: now.time.Truncate(time.Second), value: limit}
 	}
 
 	// The limit comes from the pod's history of limits, and not from the scrape. A scrape has the present limit, while the usage beside it
 	// may have been measured before a resize.
-	limit, _ := r.limits.at(container, now.time)
+	limit, _ := r.limits.inForceAt(container, now.time)
 	// If the spec has another limit than the one in force, a resize is under way already, and no signal is needed. Nudges are the few
 	// pages that Tidemark's agent adds to a limit to make the kubelet apply it again.
 	hasLimitOfSpec := limit == kube.WithoutNudges(c.MemoryLimit)

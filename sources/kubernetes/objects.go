@@ -60,17 +60,17 @@ type container struct {
 	kube.Container // from the spec
 	engineSigns    // what the spec says about its engine
 
-	reported     kube.Resources // from the status, or the spec if that has none
-	memoryLimit  int64          // from the spec, unless the kubelet has deferred or refused it
-	isReported   bool           // the status has resources
-	boost        *kube.Boost    // extra CPU for its start, from the annotations; it may have ended
-	hasStarted   bool
-	hidesEnd     bool           // it was restarted along with all containers of the pod, which hides why its run ended
-	isActuating  bool           // the kubelet has allocated the memory in the spec, and is applying it right now
-	running      containerRun   // zero while it is down
-	kills        []containerRun // oldest first
-	crashes      []crash        // oldest first
-	evictedUsage int64          // its memory at the pod's eviction, if that was above the request
+	reported            kube.Resources // from the status, or the spec if that has none
+	acceptedMemoryLimit int64          // from the spec, unless the kubelet has deferred or refused it
+	isReported          bool           // the status has resources
+	boost               *kube.Boost    // extra CPU for its start, from the annotations; it may have ended
+	hasStarted          bool
+	hidesEnd            bool           // it was restarted along with all containers of the pod, which hides why its run ended
+	isActuating         bool           // the kubelet has allocated the memory in the spec, and is applying it right now
+	running             containerRun   // zero while it is down
+	kills               []containerRun // oldest first
+	crashes             []crash        // oldest first
+	evictedUsage        int64          // its memory at the pod's eviction, if that was above the request
 }
 
 // crash is a run that has failed for another reason than an OOM kill.
@@ -284,7 +284,7 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 	specs := kube.LongRunning(&o.Spec)
 	signs, initKills := s.readEngineSigns(o, specs), killsOf(o, p.inits)
 	for i, spec := range kube.ContainersOf(&o.Spec) {
-		c := container{Container: spec, reported: spec.Resources, memoryLimit: spec.MemoryLimit, engineSigns: signs[i]}
+		c := container{Container: spec, reported: spec.Resources, acceptedMemoryLimit: spec.MemoryLimit, engineSigns: signs[i]}
 		if status := kube.StatusOf(o, spec.Name); status.Name != "" {
 			c.setStatus(&status, s.engines)
 		}
@@ -307,8 +307,8 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 		c.evictedUsage = kube.UsageAtEviction(o, spec.Name)
 		c.crashes = slices.DeleteFunc(c.crashes, func(crash crash) bool { return wasStopped(o, specs[i], crash.containerRun, p.resized) })
 		if isPending { // The kubelet has deferred or refused the resize, so the limit in the status stays in force.
-			c.memoryLimit = c.reported.MemoryLimit
-			p.memoryLimit += c.memoryLimit - c.MemoryLimit
+			c.acceptedMemoryLimit = c.reported.MemoryLimit
+			p.memoryLimit += c.acceptedMemoryLimit - c.MemoryLimit
 		}
 		p.containers = append(p.containers, c)
 	}

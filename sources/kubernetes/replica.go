@@ -13,8 +13,15 @@ import (
 // signals: events for which the server evaluates the container's size at once. A run is one start of a container, until it ends.
 //
 // The hard part is to tell at which memory limit a kill happened if the pod was being resized, because the pod's status lags the node. So
-// each pod has a history of its limits, with one revision for each resize. A revision is confirmed once something shows that it has reached
-// the pod's cgroup. Limits may include nudges: a few pages that Tidemark's agent adds to make the kubelet apply a limit again.
+// each pod has a history of its limits, with one revision for each resize. A revision has the limit of each container, and the earliest
+// time at which it may have been in force (since). It is confirmed once something shows that it has reached the pod's cgroup. Limits may
+// include nudges: a few pages that Tidemark's agent adds to make the kubelet apply a limit again.
+//
+// A container c has three memory limits, which differ during a resize:
+//
+//   - c.MemoryLimit is the one in the pod's spec.
+//   - c.acceptedMemoryLimit is the same, unless the kubelet has deferred or refused the resize. It is then the old limit.
+//   - c.reported.MemoryLimit is the one in the pod's status.
 
 const (
 	// exitKilled is the exit code of a process that got SIGKILL.
@@ -31,20 +38,22 @@ type replica struct {
 	states           []containerState // in the order of the pod's containers, which never changes
 	limits           limitHistory
 	sawEviction      bool      // its eviction has been reported
-	onlyBoosted      bool      // its only resize so far, if any, has ended its startup boost (extra CPU for its start)
 	fastScrapesUntil time.Time // its node is scraped more often until then
+	// onlyBoosted says that the pod was first seen with a startup boost (extra CPU for its start) and without any resize, and that nothing
+	// but the boost has changed since. A resize of such a pod has only ended the boost, so it does not tell who has chosen the pod's size.
+	onlyBoosted bool
 }
 
 // containerState is what the source has learned about one container of a pod.
 type containerState struct {
-	resources     kube.Resources // after the last complete resize, without a startup boost
-	cpu           cpuState
-	lastKill      time.Time // when the last reported OOM kill happened
-	killedAt      int64     // the limit of the last OOM kill; 0 if that is unknown
-	confirmedKill int64     // killedAt, if the pod's cgroup has shown that a resize to it took effect
-	shortAt       int64     // the highest limit at which it has run out of memory, or was about to
-	lastCrash     time.Time // when the last reported crash happened
-	lastStart     time.Time // when it was last seen to start
+	resources          kube.Resources // after the last complete resize, without a startup boost
+	cpu                cpuState
+	lastKill           time.Time // when the last reported OOM kill happened
+	killLimit          int64     // the limit of the last OOM kill; 0 if that is unknown
+	confirmedKillLimit int64     // killLimit, if the pod's cgroup has shown that a resize to it took effect
+	shortageLimit      int64     // the highest limit at which it has run out of memory, or was about to
+	lastCrash          time.Time // when the last reported crash happened
+	lastStart          time.Time // when it was last seen to start
 	// staleLimit is an old limit that has stayed in force in the pod's cgroup: a run was killed at it, although it had started with a
 	// higher one in its spec. It is 0 once a higher limit is in force.
 	staleLimit int64
@@ -57,15 +66,15 @@ type containerState struct {
 
 // signal is a sample that calls for an evaluation at once.
 type signal struct {
-	replica   *replica
-	container int
-	metric    string
-	time      time.Time
-	value     int64         // usually the memory limit at that time, in bytes
-	reads     float64       // for thrashing: the reads from disk per second of CPU
-	killed    *containerRun // set while the limit of an OOM kill is not decided
-	seen      time.Time     // when the source queued it
-	pool      string        // for a DaemonSet that is sized by node pool, the pod's pool; set when the signal is sent
+	replica      *replica
+	container    int
+	metric       string
+	time         time.Time
+	value        int64         // usually the memory limit at that time, in bytes
+	reads        float64       // for thrashing: the reads from disk per second of CPU
+	undecidedRun *containerRun // the run that was OOM-killed, until decideLimit has set value; else nil
+	seen         time.Time     // when the source queued it
+	pool         string        // for a DaemonSet that is sized by node pool, the pod's pool; set when the signal is sent
 }
 
 func newReplica(p *pod) *replica {
@@ -75,6 +84,7 @@ func newReplica(p *pod) *replica {
 		if limit := applied.MemoryLimit; limit > 0 { // during a resize, the status may show the new request beside the old limit
 			applied.MemoryRequest = min(applied.MemoryRequest, limit)
 		}
+		// p.resized is the time of the last resize in place, and is zero if there was none.
 		if c.boost.IsIn(applied) {
 			r.states[i].cpu.boost, r.onlyBoosted = c.boost, p.resized.IsZero()
 		} else if c.boost != nil { // The boost is over, and the last resize is taken to have ended it.
@@ -90,7 +100,7 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 	previous := r.pod
 	r.pod = p
 	r.limits.record(p, now)
-	hasSameLimit := func(a, b container) bool { return a.memoryLimit == b.memoryLimit }
+	hasSameLimit := func(a, b container) bool { return a.acceptedMemoryLimit == b.acceptedMemoryLimit }
 	if !slices.EqualFunc(p.containers, previous.containers, hasSameLimit) { // Find out soon whether the resize is applied.
 		r.fastScrapesUntil = now.Add(2 * slowResize)
 	}
@@ -102,11 +112,12 @@ func (r *replica) update(p *pod, now time.Time) []*signal {
 		if c.CPU() != before.CPU() {
 			state.cpu.patched = now
 		}
-		// The resources in the spec count only once the kubelet has applied them.
+		// The resources in the spec count only once the kubelet has applied them. That is so if no resize is in progress, if the pod was
+		// never resized and so was created with them, or if the status shows them.
 		if !p.resizing || p.resized.IsZero() || c.reported == c.Resources {
 			earlier := state.resources
 			state.setResources(c.Resources, c.boost, now)
-			r.onlyBoosted = r.onlyBoosted && state.resources == earlier
+			r.onlyBoosted = r.onlyBoosted && state.resources == earlier // Both are without the boost.
 		}
 		for _, killed := range c.kills {
 			// Once a child process was OOM-killed, the container is marked as OOMKilled however it ends later. That kill has been reported
@@ -165,9 +176,14 @@ func (r *replica) sawWhyRunEnded(container int) bool {
 	return r.states[container].lastCrash.After(started)
 }
 
-// postponeResize corrects the time from which the latest resize may be in force (latest.since). If a new status shows a running container
-// that still has the old limit, that time moves a few seconds into the future. The reason is that the container may be dead already. If the
-// pod's cgroup gets the new limit afterwards, the kill must not count at that limit.
+// postponeResize corrects the time from which the latest resize may be in force (latest.since), because of this race:
+//
+//   - A container is resized from 1Gi to 2Gi, and is OOM-killed at 1Gi before the kubelet has applied that.
+//   - The kubelet takes seconds to notice the kill, so its next status still shows the container as running with 1Gi.
+//   - The kubelet then raises the pod's cgroup, which confirms the resize.
+//
+// The kill is later than the change of the spec, so it would count at 2Gi, and the memory would be raised again for nothing. To prevent
+// that, a new status that shows a running container with the old limit moves latest.since a few seconds into the future.
 func (r *replica) postponeResize(previous *pod, now time.Time) {
 	latest := r.limits.latest()
 	if len(r.limits.revisions) == 1 { // No resize has been seen.
@@ -175,10 +191,11 @@ func (r *replica) postponeResize(previous *pod, now time.Time) {
 	}
 	for i, c := range r.containers {
 		before, isRunning := previous.containers[i], c.running != containerRun{}
+		// isActuating says that the kubelet has allocated the new memory, and is applying it right now.
 		statusChanged := c.running != before.running || c.isActuating != before.isActuating
 		switch {
-		case isRunning && statusChanged && c.reported.MemoryLimit < latest.containers[i]:
-			latest.pending, latest.since = now, now.Add(slowResize)
+		case isRunning && statusChanged && c.reported.MemoryLimit < latest.containerLimits[i]:
+			latest.lastSeenUnapplied, latest.since = now, now.Add(slowResize)
 		case !isRunning && c.hasStarted && !before.hasStarted: // the kubelet finishes creating a container with the old spec
 			latest.since = now
 		// The run has ended. The next one may start within a second and have the new limit, so the postponement is over.
@@ -198,9 +215,10 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 		case c.running == containerRun{}: // The status of a container that is down proves nothing.
 		case c.running == before.running && hasChanged:
 			r.limits.confirmReported(r.pod, now)
-		case c.memoryLimit < c.reported.MemoryLimit:
+		case c.acceptedMemoryLimit < c.reported.MemoryLimit:
 			// The kubelet refuses to lower the limit of a container that has just started, and then leaves the pod's cgroup alone.
-		case c.isActuating && !before.isActuating: // The container may be killed before a status shows the result.
+		// The kubelet has just begun to apply the new memory. Confirm now, as the container may be killed before a status shows the result.
+		case c.isActuating && !before.isActuating:
 			r.limits.latest().confirmed = now
 		}
 	}
@@ -211,30 +229,36 @@ func (r *replica) confirmResizes(previous *pod, now time.Time) {
 func (r *replica) kill(container int, killed containerRun, before *container) *signal {
 	kill := &signal{replica: r, container: container, metric: model.MetricMemoryKill, time: killed.finished}
 	// If the previous status showed this run with the latest limit, the kill happened at that limit. The exception is a run that was dead
-	// by then, since the kubelet can take seconds to notice a kill.
+	// by then, since the kubelet can take seconds to notice a kill. So the run must have ended after the last status that still showed the
+	// old limit.
 	latest := r.limits.latest()
-	wasSeen := before.running.id == killed.id && before.running.started.Equal(killed.started) && killed.finished.After(latest.pending)
-	if wasSeen && !latest.confirmed.IsZero() && latest.containers[container] == before.reported.MemoryLimit {
+	isSameRun := before.running.id == killed.id && before.running.started.Equal(killed.started)
+	wasSeen := isSameRun && killed.finished.After(latest.lastSeenUnapplied)
+	if wasSeen && !latest.confirmed.IsZero() && latest.containerLimits[container] == before.reported.MemoryLimit {
 		kill.value = kube.WithoutNudges(before.reported.MemoryLimit)
 		r.recordKill(container, kill.value)
 		return kill
 	}
-	limit, certain := r.limits.at(container, killed.finished)
+	// Otherwise look the time up in the history. If a raise was unconfirmed then, the result is the limit before it, and is not certain.
+	limit, certain := r.limits.inForceAt(container, killed.finished)
 	kill.value = limit
 	if certain {
 		r.recordKill(container, limit)
-	} else { // A busy kubelet may not have applied a resize however long ago that was, so the cgroup is read first.
-		kill.killed = &killed
+	} else {
+		// A busy kubelet may not have applied a resize however long ago that was. So mark the signal as undecided. It then waits for a
+		// scrape of the pod's cgroup, and decideLimit sets its final value.
+		kill.undecidedRun = &killed
 	}
 	return kill
 }
 
-// recordKill notes the limit at which an OOM kill counts.
+// recordKill notes the limit at which an OOM kill counts. It also notes whether a scrape of the pod's cgroup has shown a resize to that
+// limit, which proves that the resize took effect and was too small.
 func (r *replica) recordKill(container int, limit int64) {
 	state := &r.states[container]
-	state.killedAt, state.confirmedKill = limit, 0
-	if r.limits.hasReadResize(container, limit) {
-		state.confirmedKill = limit
+	state.killLimit, state.confirmedKillLimit = limit, 0
+	if r.limits.hasScrapedResize(container, limit) {
+		state.confirmedKillLimit = limit
 	}
 }
 
@@ -243,7 +267,7 @@ func (r *replica) recordKill(container int, limit int64) {
 func (r *replica) crash(container int, crashed crash) []*signal {
 	signals := []*signal{{replica: r, container: container, metric: model.MetricCrash, time: crashed.finished}}
 	if crashed.outOfMemory {
-		limit := r.limits.requestedAt(container, crashed.started)
+		limit := r.limits.inSpecAt(container, crashed.started)
 		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryRefusal, time: crashed.finished, value: limit})
 	}
 	return signals
@@ -253,21 +277,22 @@ func (r *replica) crash(container int, crashed crash) []*signal {
 func (s *signal) recordShortage() {
 	if slices.Contains([]string{model.MetricMemoryKill, model.MetricMemoryRefusal, model.MetricMemoryNearLimit}, s.metric) {
 		state := &s.replica.states[s.container]
-		state.shortAt = max(state.shortAt, cmp.Or(s.value, state.resources.MemoryLimit, state.resources.MemoryRequest))
+		state.shortageLimit = max(state.shortageLimit, cmp.Or(s.value, state.resources.MemoryLimit, state.resources.MemoryRequest))
 	}
 }
 
 // decideLimit chooses the limit of an OOM kill that was uncertain when the kill was seen, with what is known by now. If that is less than
 // the spec had when the run started, a raise has not reached the pod's cgroup, and the limit is recorded as stale.
 func (s *signal) decideLimit() {
-	s.replica.limits.assume(*s.killed)
-	s.value, _ = s.replica.limits.at(s.container, s.time)
-	if s.value < s.replica.limits.requestedAt(s.container, s.killed.started) {
+	// If the cgroup could not be read, take a resize as applied if the kubelet had enough time for it during the run.
+	s.replica.limits.assumeApplied(*s.undecidedRun)
+	s.value, _ = s.replica.limits.inForceAt(s.container, s.time)
+	if s.value < s.replica.limits.inSpecAt(s.container, s.undecidedRun.started) {
 		s.replica.states[s.container].staleLimit = s.value
 	}
 	s.replica.recordKill(s.container, s.value)
 	s.recordShortage()
-	s.killed = nil
+	s.undecidedRun = nil
 }
 
 // forgetStaleLimits drops the stale limits that are no longer in force, and reports whether there were any.
@@ -277,7 +302,7 @@ func (r *replica) forgetStaleLimits() (changed bool) {
 		if state.staleLimit == 0 {
 			continue
 		}
-		if limit, _ := r.limits.at(i, time.Now()); limit != state.staleLimit {
+		if limit, _ := r.limits.inForceAt(i, time.Now()); limit != state.staleLimit {
 			state.staleLimit, changed = 0, true
 		}
 	}
@@ -292,9 +317,9 @@ func (r *replica) killedContainers() (killed []kube.KilledContainer) {
 		hasFilledHeap := slices.ContainsFunc(c.crashes, func(crashed crash) bool { return crashed.outOfMemory })
 		if !state.lastKill.IsZero() || state.childKills != "" || hasFilledHeap {
 			limit := cmp.Or(state.staleLimit, state.resources.MemoryLimit)
-			isAtLimit := r.resizer == "" || state.killedAt == limit // A pod that was never resized has had no other limit.
+			isAtLimit := r.resizer == "" || state.killLimit == limit // A pod that was never resized has had no other limit.
 			killed = append(killed, kube.KilledContainer{
-				Pod: r.name, Container: c.Name, MemoryLimit: limit, ConfirmedLimit: state.confirmedKill, HasStaleLimit: state.staleLimit > 0,
+				Pod: r.name, Container: c.Name, MemoryLimit: limit, ConfirmedLimit: state.confirmedKillLimit, HasStaleLimit: state.staleLimit > 0,
 				AtOwnersLimit: isAtLimit && !r.hasAgentsMemory(i),
 			})
 		}
@@ -305,7 +330,7 @@ func (r *replica) killedContainers() (killed []kube.KilledContainer) {
 // shortages returns the containers that have run out of memory or were about to, each with the highest limit at which that happened.
 func (r *replica) shortages() (found []kube.Shortage) {
 	for i, c := range r.containers {
-		if limit := r.states[i].shortAt; limit > 0 {
+		if limit := r.states[i].shortageLimit; limit > 0 {
 			found = append(found, kube.Shortage{Release: r.release, Container: c.Name, MemoryLimit: limit})
 		}
 	}
@@ -316,8 +341,9 @@ func (r *replica) shortages() (found []kube.Shortage) {
 // because that may only have ended a startup boost, which changes only CPU.
 func (r *replica) hasAgentsMemory(container int) bool {
 	first := r.limits.revisions[0]
-	hasFirstLimit := first.since.IsZero() && first.containers[container] == r.containers[container].MemoryLimit
-	return r.resizer == kube.AgentFieldManager && !hasFirstLimit
+	// since is zero only for the limits with which the pod was created. Otherwise the pod was resized before the source first saw it.
+	hasOriginalLimit := first.since.IsZero() && first.containerLimits[container] == r.containers[container].MemoryLimit
+	return r.resizer == kube.AgentFieldManager && !hasOriginalLimit
 }
 
 // indexOf returns the position of a container in the pod, or -1.

@@ -173,14 +173,14 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 	}
 }
 
-// addSignalsLocked queues signals and wakes the loop that sends them. For an OOM kill whose limit is still uncertain (signal.killed is
-// set), it also has the pod's node scraped at once.
+// addSignalsLocked queues signals and wakes the loop that sends them. For an OOM kill whose limit is still uncertain (signal.undecidedRun
+// is set), it also has the pod's node scraped at once.
 func (s *source) addSignalsLocked(signals []*signal) {
 	for _, signal := range signals {
 		signal.seen = time.Now()
 		signal.recordShortage()
 		s.cluster.markChanged(signal.replica.controller.Ref) // The kill of a child process changes nothing in its pod.
-		if k := s.cluster.kubelets[signal.replica.node]; k != nil && signal.killed != nil {
+		if k := s.cluster.kubelets[signal.replica.node]; k != nil && signal.undecidedRun != nil {
 			k.urgent = true
 			wake(s.scrapeWanted)
 		}
@@ -258,7 +258,7 @@ func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocati
 		if known == nil || s.awaitsCgroupLocked(signal) {
 			continue
 		}
-		if signal.killed != nil {
+		if signal.undecidedRun != nil {
 			signal.decideLimit()
 			s.cluster.markChanged(signal.replica.controller.Ref)
 		}
@@ -303,10 +303,10 @@ func (s *source) isUselessLocked(signal *signal) bool {
 
 // awaitsCgroupLocked reports whether an OOM kill should wait for a scrape of its pod's cgroup, which tells the limit that was in force.
 func (s *source) awaitsCgroupLocked(signal *signal) bool {
-	if signal.killed == nil || signal.replica.limits.checked.After(signal.seen) || time.Since(signal.seen) > cgroupTimeout {
+	if signal.undecidedRun == nil || signal.replica.limits.checked.After(signal.seen) || time.Since(signal.seen) > cgroupTimeout {
 		return false
 	}
-	if _, certain := signal.replica.limits.at(signal.container, signal.time); certain {
+	if _, certain := signal.replica.limits.inForceAt(signal.container, signal.time); certain {
 		return false
 	}
 	if k := s.cluster.kubelets[signal.replica.node]; k != nil {

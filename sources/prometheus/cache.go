@@ -37,8 +37,8 @@ func valuesOf(matrix prommodel.Matrix) map[moment]float64 {
 }
 
 // addPageCache computes the page cache, which is the memory in use besides resident memory. It removes two answers that serve only for
-// that: totalMemory, which includes all of the cache, and activeMemory, which has the working sets of the containers that lack cAdvisor's
-// series of active files.
+// that: totalMemory, which includes all of the cache, and workingSetForCache, which has the working sets of the containers that lack
+// cAdvisor's series of active files.
 //
 // For a pod without persistent data, only the active part of the cache counts in two cases, so the working set takes the place of the
 // total. The first case is that the series of active files is missing. Shared memory is then hidden in this amount, and cannot be
@@ -47,14 +47,14 @@ func valuesOf(matrix prommodel.Matrix) map[moment]float64 {
 // those autoscaled pods.
 func (r *usageReader) addPageCache(ctx context.Context, f *fleet, use map[string]prommodel.Matrix, span promapi.Range, scrape scrapeInterval) error {
 	scrape = cmp.Or(scrape, scrapeInterval(time.Minute)) // The interval is 0 if it is unknown.
-	query := map[string]string{activeMemory: gauges{scrape, span.Step}.highest(workingSet)}
+	query := map[string]string{workingSetForCache: gauges{scrape, span.Step}.highest(workingSet)}
 	autoscaled, err := r.askAboutPods(ctx, f.podsScaledByMemory(), query, span, max(span.Step, scrape.lookback()))
 	if err != nil {
 		return err
 	}
-	total, active := valuesOf(use[totalMemory]), valuesOf(slices.Concat(use[activeMemory], autoscaled[activeMemory]))
+	total, active := valuesOf(use[totalMemory]), valuesOf(slices.Concat(use[workingSetForCache], autoscaled[workingSetForCache]))
 	delete(use, totalMemory)
-	delete(use, activeMemory)
+	delete(use, workingSetForCache)
 	for _, resident := range use[model.MetricMemory] {
 		id, cache := containerOf(resident.Metric), &prommodel.SampleStream{Metric: resident.Metric}
 		for _, point := range resident.Values {
@@ -103,12 +103,12 @@ const gapInterval = 6 * time.Hour
 // normally says that. But if another source, such as the one that reads Kubernetes directly, reports a service's sizes, that source also
 // sets the labels, and this one can only write samples.
 //
-// The answers activeMemory and unknownThrottling have a series for each container that lacks the one or the other measurement. gaps removes
-// the latter from use, and has to be called before addPageCache removes the former. The caller calls stored once the samples are stored, so
-// that they are not sent again for gapInterval.
+// The answers workingSetForCache and unknownThrottling have a series for each container that lacks the one or the other measurement. gaps
+// removes the latter from use, and has to be called before addPageCache removes the former. The caller calls stored once the samples are
+// stored, so that they are not sent again for gapInterval.
 func (r *usageReader) gaps(f *fleet, use map[string]prommodel.Matrix, to time.Time) (samples []model.Sample, stored func()) {
 	due := map[gap]bool{}
-	for answer, metric := range map[string]string{activeMemory: model.MetricSharedUnknown, unknownThrottling: model.MetricThrottlingUnknown} {
+	for answer, metric := range map[string]string{workingSetForCache: model.MetricSharedUnknown, unknownThrottling: model.MetricThrottlingUnknown} {
 		for _, series := range use[answer] {
 			s := f.byContainer[containerOf(series.Metric)]
 			if s != nil && s.hasOtherSource && !due[gap{s.Name, metric}] && to.Sub(r.gapsSent[gap{s.Name, metric}]) >= gapInterval {

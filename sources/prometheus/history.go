@@ -70,7 +70,7 @@ func (r *usageReader) askForSlots(ctx context.Context, from, to time.Time) (map[
 		return nil, err
 	}
 	fallbacks := map[string]string{}
-	for _, name := range []string{model.MetricMemory, totalMemory, activeMemory} {
+	for _, name := range []string{model.MetricMemory, totalMemory, workingSetForCache} {
 		fallbacks[name] = complete[name]
 	}
 	if err := r.completeMemory(ctx, use, fallbacks, span, window); err != nil {

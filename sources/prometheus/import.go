@@ -82,9 +82,9 @@ func (r *stateReader) endImport(ctx context.Context) error {
 		return !stored.Exists() || !isFromKubernetesSource(stored) || !model.SameWorkload(stored.Workload, row.Workload)
 	})
 	r.unannounced = oldestOfEach(slices.Concat(r.pendingPast, r.pendingSizes))
-	// Storing sizes makes the server evaluate their services. If the usage has been read by now (usageEnd is set), that is already the
+	// Storing sizes makes the server evaluate their services. If the usage has been read by now (usageCaughtUp is set), that is already the
 	// first of the two evaluations of announceImport.
-	r.isAnnounced = r.usageEnd.Load() != nil
+	r.isAnnounced = r.usageCaughtUp.Load() != nil
 	if len(r.pendingPast) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, maxHistoryWait)
 		defer cancel()
@@ -100,11 +100,11 @@ func (r *stateReader) endImport(ctx context.Context) error {
 // announceImport has the server evaluate the imported services twice: when their usage has been read, and again after sampleDelay. The last
 // minutes of usage are written as raw samples, which an evaluation sees only after that delay.
 func (r *stateReader) announceImport(ctx context.Context) error {
-	usageEnd := r.usageEnd.Load()
-	if len(r.unannounced) == 0 || usageEnd == nil {
+	usageCaughtUp := r.usageCaughtUp.Load()
+	if len(r.unannounced) == 0 || usageCaughtUp == nil {
 		return nil
 	}
-	isComplete := time.Since(*usageEnd) > sampleDelay
+	isComplete := time.Since(*usageCaughtUp) > sampleDelay
 	if r.isAnnounced && !isComplete {
 		return nil
 	}

@@ -90,9 +90,9 @@ type Prometheus struct {
 	// SaveNodes, if set, gets the nodes of each cluster with their pods every five minutes.
 	SaveNodes func(context.Context, *tidemarkv1.WriteNodesRequest) error
 
-	historyStart atomic.Pointer[time.Time]
-	usageEnd     atomic.Pointer[time.Time] // when the usage reader first reached the present
-	setBack      atomic.Int64              // by how much a test pretends that the clock has been set back
+	historyStart  atomic.Pointer[time.Time]
+	usageCaughtUp atomic.Pointer[time.Time] // when the usage reader first reached the present
+	setBack       atomic.Int64              // by how much a test pretends that the clock has been set back
 
 	store   store
 	catalog *catalog

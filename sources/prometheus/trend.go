@@ -16,10 +16,10 @@ import (
 // The finding is written as a signal: a sample for which Tidemark's server evaluates the container's service (the same container in all
 // pods of a workload) at once.
 
-// memoryWithoutCache names a query for the containers for which Prometheus has neither the series of anonymous memory nor that of active
+// inseparableCache names a query for the containers for which Prometheus has neither the series of anonymous memory nor that of active
 // files. Their measured usage includes a part of the page cache, which fills any limit without harm, and would cause false signals. So the
 // query gives them the value 0, which replaces their usage in nearLimitSignals.
-const memoryWithoutCache = "memory without the page cache"
+const inseparableCache = "memory without the page cache"
 
 // nearLimitSignals returns a signal for each container whose memory is about to reach its limit at the given time, and the trends
 // that include the new usage. It leaves r.trends as they are, so that a read whose write fails finds the same signals again.
@@ -29,7 +29,7 @@ func (r *usageReader) nearLimitSignals(
 	f *fleet, use map[string]prommodel.Matrix, now time.Time,
 ) (signals []model.Sample, trends map[containerID]kube.MemoryTrend) {
 	unreclaimable := map[containerID][]prommodel.SamplePair{}
-	for _, series := range slices.Concat(use[model.MetricMemory], use[memoryWithoutCache]) {
+	for _, series := range slices.Concat(use[model.MetricMemory], use[inseparableCache]) {
 		unreclaimable[containerOf(series.Metric)] = series.Values
 	}
 	trends = make(map[containerID]kube.MemoryTrend, len(unreclaimable))

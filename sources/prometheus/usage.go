@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	promapi "github.com/prometheus/client_golang/api/prometheus/v1"
@@ -23,16 +24,22 @@ import (
 // Older usage is stored as slots, each of which sums up ten minutes of a service (see history.go). The variable use holds the answers of
 // the queries, by name.
 //
-// A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. In the queries, $container and $pod stand
-// for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, and $window is how far back a value looks.
+// A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. A second reader, which runs beside this
+// one, reads the services' sizes (requests and replicas). The two share the catalog, which has the newest fleet and maps containers to
+// services.
+//
+// In the queries, $container and $pod stand for the labels that identify one, and $real leaves out a pod's own cgroup and sandbox. $step is
+// the time between two values of the answer, and $window is how far back a value looks.
 
 // samplesAtOnce is how much time one round of queries for samples covers at most.
 const samplesAtOnce = 5 * time.Minute
 
-// The answers from which the page cache is computed.
+// These name the answers from which the page cache is computed.
 const (
-	totalMemory  = "memory with the page cache"
-	activeMemory = "working sets without the series of active files"
+	totalMemory = "memory with the page cache"
+	// workingSetForCache has the working set of each container for which cAdvisor exports no series of active files (activeCache). For a
+	// pod without persistent data, the page cache is then computed from the working set, in place of the total.
+	workingSetForCache = "working sets without the series of active files"
 )
 
 const swappedMemory = "swap"
@@ -85,17 +92,24 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 	g, usual := gauges{scrape, step}, usualMemoryQueries(scrape, step)
 	newest, highest := g.newest, g.highest
 	cpuLimit := "max by ($container) (" + withInit(`last_over_time(kube_pod_container_resource_limits{resource="cpu"}[`+promDuration(maxScrapeInterval)+"])") + ")"
+	lowestActiveCache := fmt.Sprintf("min by ($container) (min_over_time(%s[%s]))", activeCache, g.recent())
+	// A container may lack some series. It then gets the first of these queries that has a value for it.
+	memory := strings.Join([]string{
+		usual[model.MetricMemory],
+		"(" + highest(workingSet) + " - " + lowestActiveCache + ") > 0",
+		highest(rss) + " > 0", // Shared memory then counts as page cache.
+		highest(workingSet),   // A part of the page cache then counts as usage.
+	}, " or ")
 	return map[string]string{
 		model.MetricCPU: cpuQuery(scrape),
 
-		// The fallbacks for missing series are, in this order: the working set less the active files, anonymous memory (rss) alone, and the
-		// working set. With the second, shared memory counts as page cache. With the third, a part of the cache counts as usage.
-		model.MetricMemory: fmt.Sprintf("%[1]s or (%[2]s - min by ($container) (min_over_time(%[3]s[%[4]s]))) > 0 or %[5]s > 0 or %[2]s",
-			usual[model.MetricMemory], highest(workingSet), activeCache, g.recent(), highest(rss)),
+		model.MetricMemory: memory,
 		totalMemory:        fmt.Sprintf("%s or %s + %s", usual[totalMemory], highest("container_memory_cache{$real}"), newest(rss)),
-		activeMemory:       highest(workingSet) + " unless " + newest(activeCache),
+		workingSetForCache: highest(workingSet) + " unless " + newest(activeCache),
 		swappedMemory:      usual[swappedMemory],
-		memoryWithoutCache: fmt.Sprintf("0 * %s unless %s unless %s > 0", newest(workingSet), newest(activeCache), newest(rss)),
+		// This gives 0 for each container whose usage cannot be told from its page cache, as it has neither of the two series for that. A
+		// cache fills any limit without harm, so the 0 replaces the usage in the check whether a container nears its limit.
+		inseparableCache: fmt.Sprintf("0 * %s unless %s unless %s > 0", newest(workingSet), newest(activeCache), newest(rss)),
 
 		// Without a limit nothing is throttled.
 		model.MetricThrottled: throttledQuery(scrape) + " or 0 * " + newest(cpu) + " unless " + cpuLimit,
@@ -103,6 +117,8 @@ func usageQueries(scrape scrapeInterval, step time.Duration) map[string]string {
 
 		model.MetricStarting: startingQuery(newest(cpu), recommender.StartTime+step, promDuration(scrape.lookback())),
 
+		// This is the share of the time spent waiting for CPU. No size depends on it, and only values above 20 % are stored, as in the
+		// source that reads Kubernetes directly.
 		model.MetricCPUPressure: `max by ($container) (rate(container_pressure_cpu_waiting_seconds_total{$real}[$window])) > 0.2`,
 	}
 }
@@ -137,10 +153,14 @@ type containerSample struct {
 	prommodel.SamplePair
 }
 
+// poll reads all usage up to the present. It first catches up on the history in rounds of whole slots, and then reads the rest as samples.
+//
+// The server evaluates a service as soon as it has a size. So the reader of sizes waits with its first write until poll calls endBackfill.
 func (r *usageReader) poll(ctx context.Context) error {
-	isSmallest := r.atOnce == recommender.SlotLength
+	// r.atOnce is the length of the next round. catchUp halves it after each failure, down to one slot.
+	isShortestRound := r.atOnce == recommender.SlotLength
 	if err := r.catchUp(ctx, r.readHistory); err != nil {
-		if isSmallest {
+		if isShortestRound {
 			r.endBackfill() // Even the shortest round fails, so the sizes stop waiting for the history.
 		}
 		return err
@@ -152,7 +172,8 @@ func (r *usageReader) poll(ctx context.Context) error {
 			return err
 		}
 	}
-	r.usageEnd.CompareAndSwap(nil, new(time.Now()))
+	// Record when the present was first reached. The reader of sizes then has the services evaluated whose past it has imported.
+	r.usageCaughtUp.CompareAndSwap(nil, new(time.Now()))
 	return nil
 }
 
@@ -193,14 +214,18 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	loads, err := r.readLoads(ctx, span, scrape)
+	diskLoads, err := r.readLoads(ctx, span, scrape) // reads from disk, and time spent waiting for them
 	if err != nil {
 		return err
 	}
-	signals, trends := r.nearLimitSignals(f, use, to)
-	delete(use, memoryWithoutCache)
-	pressure, thrashing := r.thrashingSignals(f, loads, use)
-	gaps, gapsStored := r.gaps(f, use, to)
+	// The order of the next steps matters, because they edit use until it has only metrics to store. The signals and the gaps need answers
+	// that addPageCache removes. The reader's own state changes only after the samples are stored, so a failed round can be repeated.
+	//
+	// A signal is a sample for which the server evaluates a service at once: a container nears its memory limit, or it thrashes.
+	nearLimitSignals, trends := r.nearLimitSignals(f, use, to)
+	delete(use, inseparableCache)
+	thrashingSignals, detectors := r.thrashingSignals(f, diskLoads, use)
+	gaps, markGapsStored := r.gaps(f, use, to) // samples which say that a metric of a service is unknown
 	if err := r.addPageCache(ctx, f, use, span, scrape); err != nil {
 		return err
 	}
@@ -217,13 +242,13 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 		if err := f.checkUsage(slices.Concat(use[model.MetricCPU], use[model.MetricMemory])); err != nil {
 			return err
 		}
-		samples = slices.Concat(samples, signals, pressure)
+		samples = slices.Concat(samples, nearLimitSignals, thrashingSignals)
 	}
 	if err := r.saveSamples(ctx, samples); err != nil {
 		return err
 	}
-	gapsStored()
-	r.trends, r.thrashing, r.caches = trends, thrashing, caches
+	markGapsStored()
+	r.trends, r.thrashing, r.caches = trends, detectors, caches
 	// Give up on the samples of a pod that kube-state-metrics should have shown by now.
 	r.unclaimed = slices.DeleteFunc(unclaimed, func(s containerSample) bool { return to.Sub(s.Timestamp.Time()) > f.scrape.lastScrape()+r.Interval })
 	r.advance(to)
@@ -233,12 +258,13 @@ func (r *usageReader) readSamples(ctx context.Context, now time.Time) error {
 // askForSamples returns the answers to usageQueries. Like askForSlots, it asks for the fallbacks of memory only where they are needed.
 func (r *usageReader) askForSamples(ctx context.Context, span promapi.Range, scrape scrapeInterval) (map[string]prommodel.Matrix, error) {
 	queries, fallbacks := usageQueries(scrape, span.Step), map[string]string{}
-	for _, name := range []string{model.MetricMemory, totalMemory, activeMemory, memoryWithoutCache} {
+	for _, name := range []string{model.MetricMemory, totalMemory, workingSetForCache, inseparableCache} {
 		fallbacks[name] = queries[name]
 		delete(queries, name)
 	}
 	maps.Copy(queries, usualMemoryQueries(cmp.Or(scrape, scrapeInterval(time.Minute)), span.Step))
-	// Unknown throttling is normally reported by a label. The query is needed only for services whose labels another source writes.
+	// This source normally reports unknown throttling by a label of the service. It cannot set the labels of a foreign service, which is
+	// one whose size another source reports, and writes samples instead. So the query is needed only if some stored service is foreign.
 	if !r.catalog.anyStored(r.catalog.isForeign) {
 		delete(queries, unknownThrottling)
 	}
@@ -311,21 +337,23 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 		service *service
 		time    prommodel.Time
 	}
-	// Count the replicas of each step that have not just started. completeCPU scales up the CPU of a replica that ran for only a part of
-	// the slot, unless it ran briefly and such older replicas show the service's usage better. It returns false if a replica did not run.
-	older := map[step]int{} // replicas that have not just started; the runs of a job do not stand in for each other
+	// A replica's CPU is averaged over the whole slot, so it is too low if the replica ran for only a part of it. The answer cpuOfShort has
+	// the usage of such a replica while it ran, and completeCPU uses that instead. But a brief run shows only the replica's start. So it is
+	// not corrected if the service had other replicas that ran all through the slot. Count those first. Runs of a job do not stand in for
+	// each other, so they are not counted.
+	steadyReplicas := map[step]int{}
 	for key, used := range values {
 		_, hasMean := used[model.MetricCPU]
 		_, isShort := used[cpuOfShort]
 		if service := f.byContainer[key.container]; service != nil && hasMean && !isShort && !service.workload.RunsJobs() {
-			older[step{service, key.time}]++
+			steadyReplicas[step{service, key.time}]++
 		}
 	}
 	slots := map[string]map[int64]*recommender.Slot{}
 	for key, used := range values {
 		service := f.byContainer[key.container]
-		if service == nil || !completeCPU(used, older[step{service, key.time}]) {
-			continue
+		if service == nil || !completeCPU(used, steadyReplicas[step{service, key.time}]) {
+			continue // The container belongs to no service, or did not run in this slot.
 		}
 		start := key.time.Time().Add(-recommender.SlotLength).Unix()
 		// The usage of a DaemonSet's node pool also counts for the service of the whole DaemonSet.

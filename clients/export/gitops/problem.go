@@ -19,9 +19,11 @@ import (
 type Problem struct {
 	// Message is a sentence that names it.
 	Message string
-	// Subject is what the sentence is about. Cause says why, in words that other problems may share.
+	// Subject is what the sentence is about, and Cause says why that cannot be rendered. The report groups problems by their Cause, so the
+	// Cause should not name the subject.
 	Subject, Cause string
-	// MayDeployAnything says that it is a program, such as a template, of which no object is known.
+	// MayDeployAnything says that the subject computes manifests, and that nothing is known of the result. Examples are a Helm chart that
+	// fails to render, and Jsonnet. A workload that is found nowhere else may then come from it.
 	MayDeployAnything bool
 
 	mayInclude map[string]bool
@@ -43,8 +45,8 @@ func renderedWithout(subject, gap, details string) Problem {
 	return p
 }
 
-// withPaths returns a copy of a problem that may include some files and directories. A directory with a kustomization stands for all that
-// the kustomization names, and any other for all files below it.
+// withPaths returns a copy of a problem for which MayInclude is true of the given paths. A directory with a kustomization stands for all
+// that the kustomization names, and any other for all files below it.
 func (r *Rendering) withPaths(p Problem, paths ...string) Problem {
 	p.mayInclude = map[string]bool{}
 	for _, name := range paths {
@@ -52,12 +54,12 @@ func (r *Rendering) withPaths(p Problem, paths ...string) Problem {
 		switch {
 		case err != nil:
 		case !isDirectory:
-			r.addNamed(&p, name)
+			r.addIncluded(&p, name)
 		case r.repository.kustomizationIn(resolved) != "":
-			r.addNamed(&p, r.repository.kustomizationIn(resolved))
+			r.addIncluded(&p, r.repository.kustomizationIn(resolved))
 		default:
 			for _, file := range r.repository.filesIn(resolved) {
-				r.addNamed(&p, file)
+				r.addIncluded(&p, file)
 			}
 		}
 	}
@@ -66,9 +68,10 @@ func (r *Rendering) withPaths(p Problem, paths ...string) Problem {
 
 var pathWord = regexp.MustCompile(`[^\s"',=:\[\]{}]+`)
 
-// addNamed adds a file to a problem. For a kustomization, it also adds what that includes. The kustomization may be too broken to parse, so
-// each of its words is tried as a path.
-func (r *Rendering) addNamed(p *Problem, name string) {
+// addIncluded records that the subject of a problem may use a file, both under the given name and under its name after symbolic links are
+// resolved. For a kustomization, it also adds what that includes. The kustomization may be too broken to parse, so each of its words is
+// tried as a path.
+func (r *Rendering) addIncluded(p *Problem, name string) {
 	resolved, _, err := r.repository.resolve(name)
 	if _, isKnown := p.mayInclude[name]; isKnown || err != nil {
 		return
@@ -95,7 +98,7 @@ func (r *Rendering) addNamed(p *Problem, name string) {
 				if directory, ok := r.repository.directory(other); ok {
 					other = r.repository.kustomizationIn(directory)
 				}
-				r.addNamed(p, other)
+				r.addIncluded(p, other)
 			}
 		}
 	}
@@ -134,7 +137,8 @@ var anyVariable = regexp.MustCompile(`\$\{[^}]*\}|\$ARGOCD_\w+`)
 // problem includes all paths that fit. deployer is the object of Flux or Argo CD that names the paths.
 func (r *Rendering) unresolvedProblems(deployer *Object, names ...string) (problems []Problem) {
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return !anyVariable.MatchString(name) }) {
-		pattern := globPattern(path.Clean(strings.TrimLeft(anyVariable.ReplaceAllString(name, "*"), "/"))) // A value may have slashes.
+		// Replace each variable by a star. In globPattern a star also matches slashes, as it must here, since env may be eu/prod.
+		pattern := globPattern(path.Clean(strings.TrimLeft(anyVariable.ReplaceAllString(name, "*"), "/")))
 		paths := map[string]bool{}
 		for _, file := range r.repository.files {
 			for ; file != "." && !paths[file]; file = path.Dir(file) {
@@ -185,8 +189,9 @@ func hasEmptyKey(tree any) bool {
 	return slices.ContainsFunc(Items(tree), hasEmptyKey)
 }
 
-// templateProblem returns the problem for a template of objects of Flux or Argo CD. It may deploy each path that it names any number of
-// times.
+// templateProblem returns the problem for a template of objects of Flux or Argo CD. A loop in the template may deploy one path many times,
+// as once for each cluster, so nobody can tell which workloads an edit there would change. What the template deploys is taken to be at the
+// paths that it names, so MayDeployAnything is not set.
 func (r *Rendering) templateProblem(name string, content []byte) Problem {
 	return r.withPaths(cannotRender(name, "it is a template of objects of Flux or Argo CD"), r.pathsInTemplate(content)...)
 }

@@ -87,12 +87,15 @@ func podSpecOf(kind string) path {
 }
 
 // findInResource finds the requests and limits in an operator's custom resource. Tidemark's description of the operator says where they
-// are, by a path that selects an item of a list by the value of a key, such as its name. The result has the item's index instead.
+// are, by a path such as spec.replsets[name=rs0].resources. That selects the item of the list replsets whose name is rs0. The result has
+// the item's index instead, as in spec, replsets, 0, resources.
 //
-// It returns nil if the resource lacks that path. Only a last key "resources" may be missing, because the export would add the missing
-// keys, and adding any other key might switch on a component.
+// It returns nil if the resource lacks that path. Only a last key "resources" may be missing. The caller writes sizes into the manifest at
+// the result, and adds the keys that are missing. Adding any other key, such as spec.backup, might make the operator start a part of the
+// application that was switched off.
 func findInResource(tree any, described operator.Path) (found path) {
 	for key, value := range described.Steps() {
+		// A step without a value is the key of a map. A step with one, such as name=rs0, selects an item of the list that found leads to.
 		if value == "" {
 			found = found.with(key)
 		} else if found = findItem(tree, found, key, value); found == nil {

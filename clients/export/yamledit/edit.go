@@ -14,7 +14,8 @@ import (
 // File.With applies them.
 //
 // As in YAML's specification, a map is in flow style if it is written as {a: 1}, and in block style if it has one key a line. The Content
-// of a yaml.Node for a map alternates between keys and values.
+// of a yaml.Node for a map alternates between keys and values. A "word" is a short scalar on one line that needs no escapes, such as 500m
+// or 2Gi.
 
 // Field is a key of a map with either a value or further fields. Values are words that need no escapes.
 type Field struct {
@@ -42,7 +43,9 @@ type change struct {
 type splice struct {
 	begin, end int
 	text       string
-	indent     int // the indentation of the lines that it adds, which orders the splices at one place
+	// indent is the indentation of the lines that the splice adds. If several splices add lines at one offset, the most indented come
+	// first, so that the new fields of an inner map stay inside that map.
+	indent int
 }
 
 // NewEdit returns the edit that sets fields of a map, and adds those that are missing. If an alias repeats the map or a value elsewhere,
@@ -50,6 +53,8 @@ type splice struct {
 func (f *File) NewEdit(mapping *yaml.Node, fields ...Field) (Edit, error) {
 	b := editBuilder{File: f, edit: Edit{mapping: mapping}}
 	b.isJSON = isFlow(mapping) && len(mapping.Content) > 0 && mapping.Content[0].Style == yaml.DoubleQuotedStyle
+	// The whole file is an empty map, so there is no key to put the fields next to. fill writes them between the braces of {}, or else at
+	// the end of the file.
 	if f.isEmptyMap(mapping) {
 		b.fill(mapping, fields)
 		return b.edit, nil
@@ -72,8 +77,11 @@ type editBuilder struct {
 
 func refuse(n *yaml.Node, why string) error { return fmt.Errorf("line %d %s", n.Line, why) }
 
-// checkOwn returns an error if a node has no text of its own in the file to edit. That is so for an alias. It is also so for YAML inside a
-// quoted or folded string, whose position in the file is unknown.
+// checkOwn returns an error if a node has no text of its own in the file to edit. That is so for an alias. It is also so for some YAML that
+// is nested in a string, such as the Helm values in an Argo CD Application. A string that begins with | has the same lines as the file, and
+// can be edited. In a quoted or folded string, the positions of the nodes in the file are unknown, and b.misplaced has those nodes.
+//
+// In the message, "it" is the value that the caller wants to set.
 func (b *editBuilder) checkOwn(n *yaml.Node) error {
 	if n.Kind == yaml.AliasNode {
 		return refuse(n, "is shared through a YAML anchor, so a change would reach other places too")
@@ -200,7 +208,8 @@ func (b *editBuilder) insert(mapping *yaml.Node, fields []Field) error {
 	for i := len(mapping.Content) - 2; i >= 0; i -= 2 {
 		key, value := mapping.Content[i], mapping.Content[i+1]
 		_, end, ok := b.extent(key, value)
-		if !ok || value.Value == "" || value.ShortTag() == "!!null" { // An empty value may be replaced by lines of its own.
+		// Skip an empty value, as in "resources:". The same edit may fill it with lines below its key, where the new fields would go too.
+		if !ok || value.Value == "" || value.ShortTag() == "!!null" {
 			continue
 		}
 		if isFlow(mapping) {
@@ -214,6 +223,7 @@ func (b *editBuilder) insert(mapping *yaml.Node, fields []Field) error {
 		b.replace(at, at, b.flowText(fields)+", ")
 		return nil
 	}
+	// The top-level map of the last document ends where the file ends.
 	if mapping == b.Documents[len(b.Documents)-1] && first.Column == 1 {
 		b.addAtEnd(fields)
 		return nil
@@ -234,14 +244,14 @@ func (b *editBuilder) replace(begin, end int, text string) {
 	b.edit.splices = append(b.edit.splices, splice{begin: begin, end: end, text: text})
 }
 
-// addLines adds fields below the line with the number below. The new lines get the same line break as that line, such as \r\n. The last
+// addLines adds fields after a line, given by its number from 1. The new lines get the same line break as that line, such as \r\n. The last
 // line of a file has none, so the break of the line before it is used then.
-func (b *editBuilder) addLines(below, indent int, fields []Field) {
+func (b *editBuilder) addLines(line, indent int, fields []Field) {
 	lineBreak := "\n"
-	if next := min(below, len(b.lines)-1); next > 0 {
+	if next := min(line, len(b.lines)-1); next > 0 {
 		lineBreak = b.text[b.lines[next-1].end:b.lines[next].begin]
 	}
-	at := b.lines[below-1].end
+	at := b.lines[line-1].end
 	b.edit.splices = append(b.edit.splices, splice{at, at, b.blockText(fields, lineBreak+strings.Repeat(" ", indent)), indent})
 }
 

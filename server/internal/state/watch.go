@@ -12,7 +12,8 @@ import (
 )
 
 // This file streams the recommendations of services (containers of workloads) to watchers, such as the agents that resize pods. Each change
-// has a rising number, its revision. The state keeps a log of changes by revision, and each watcher has a cursor in it.
+// has a rising number, its revision. State keeps a log of changes by revision, and each watcher has a cursor in it. A watcher that resizes
+// nothing is an observer, and is also sent the agents' reports of what they did.
 //
 // A watcher that has caught up gets a resume token, "BEGAN.REVISION". BEGAN is the newest revision at the start of this server, and tells
 // servers apart. With that token, a watcher that reconnects gets only what it has missed, in place of a snapshot.
@@ -21,8 +22,9 @@ const (
 	chunk     = 1000 // how many changes a stream reads at once
 	heartbeat = 10 * time.Second
 
-	// unsavedMark and the ID of this process are appended to a resume token while watchers have been sent edits that are not in ClickHouse
-	// yet. Another server then knows that the watcher has revisions which it could not load.
+	// unsavedMark and the ID of this process are appended to a resume token while watchers have been sent changes that are not in
+	// ClickHouse yet. That happens when a recommendation has to be withdrawn at once. Another server then knows that the watcher has
+	// revisions which it could not load.
 	unsavedMark = ".unsaved."
 )
 
@@ -32,10 +34,10 @@ func (s *State) Watch(
 	ctx context.Context, filter *Filter, token string, send func(*tidemarkv1.WatchRecommendationsResponse) error,
 ) error {
 	known, resumed := s.resumePosition(token)
-	o := s.addWatcher(filter, resumed)
+	o := s.addWatcher(filter, resumed) // nil unless the watcher is an observer
 	defer s.removeWatcher(o)
 	if resumed || filter.onlyChanges {
-		return s.follow(ctx, filter, o, known, known, send)
+		return s.follow(ctx, filter, o, known, known, send) // The cursor starts at known, so only later changes are sent.
 	}
 	err := send(&tidemarkv1.WatchRecommendationsResponse{
 		Event: &tidemarkv1.WatchRecommendationsResponse_SnapshotBegin{SnapshotBegin: &tidemarkv1.SnapshotBegin{}},
@@ -43,7 +45,7 @@ func (s *State) Watch(
 	if err != nil {
 		return err
 	}
-	return s.follow(ctx, filter, o, known, 0, send)
+	return s.follow(ctx, filter, o, known, 0, send) // The cursor starts at 0, so all recommendations are sent: the snapshot.
 }
 
 // follow sends the records after the cursor, and then every change. Removals up to the revision known are left out, because the watcher has
@@ -133,7 +135,9 @@ func (s *State) takeReported(o *observer, cursor int64) (records []namedRecord) 
 	for service := range o.reported {
 		r := s.records[service]
 		if r != nil && r.revision > cursor {
-			continue // Keep it for later: the caller may be about to send a copy of this revision that lacks the report.
+			// The caller has yet to send this revision, and may have copied it from the log before the report arrived. If the report were
+			// sent now, that older copy would follow and replace it. So keep the report for the next call.
+			continue
 		}
 		if r.exists() {
 			records = append(records, namedRecord{record: *r, service: service, isReport: true})
@@ -164,17 +168,22 @@ func (r *namedRecord) event(filter *Filter, known int64) (*tidemarkv1.WatchRecom
 	if filter.hidesFromWatch(recommendation) {
 		return nil, nil
 	}
-	gone := r.deleted || r.pending // A pending record here was deleted, has come back, and is not evaluated yet.
+	// A pending record is a service that has no evaluation yet. It has a revision only if it was deleted before and has come back, and for
+	// watchers it stays deleted until it is evaluated.
+	gone := r.deleted || r.pending
 	if !gone && filter.matches(recommendation) {
 		return &tidemarkv1.WatchRecommendationsResponse{
 			Event: &tidemarkv1.WatchRecommendationsResponse_Recommendation{Recommendation: recommendation},
 		}, nil
 	}
-	// The state does not remember what it has sent. An earlier version may have matched if the filter looks at values that change, such as
-	// the state, or if the service's labels have changed since.
+	// The server does not remember what it has sent to whom. An earlier version may have matched if the filter looks at the content of
+	// recommendations (byValue), such as the size of the change. It may also have matched if the service's labels have changed since known.
+	// r.relabelled is the revision of their last change.
 	mayHaveMatched := gone || filter.byValue() || r.relabelled > known
-	mayHaveLeftState := r.isReport && len(filter.shownStates) > 0 // A report can change the shown state, and keeps the revision.
-	isNew := r.revision > known || mayHaveLeftState
+	// A filter can select by the status that people see for a service (shownStates). An agent's report can change that status without a new
+	// revision.
+	mayHaveChangedStatus := r.isReport && len(filter.shownStates) > 0
+	isNew := r.revision > known || mayHaveChangedStatus
 	if !isNew || !mayHaveMatched {
 		return nil, nil
 	}
@@ -214,9 +223,10 @@ func (s *State) resumePosition(token string) (known int64, resumed bool) {
 	if _, err := fmt.Sscanf(token, "%d.%d", &began, &revision); err != nil {
 		return s.revision, false
 	}
-	foreign := began != s.began && revision > s.began
+	// A token of another server is valid up to the revision at which this server began. Later revisions of that server are unknown here.
+	hasForeignRevision := began != s.began && revision > s.began
 	// Before s.forgotten, the watcher may have missed a deletion that is no longer in the log.
-	if foreign || revision < s.forgotten || revision > s.revision {
+	if hasForeignRevision || revision < s.forgotten || revision > s.revision {
 		return s.revision, false
 	}
 	return revision, true

@@ -27,7 +27,8 @@ func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.Hi
 	if len(pools) == 0 {
 		return nil
 	}
-	// Read a whole again even if it is in this batch, because the batch's histories are changed and recycled while it is evaluated.
+	// The worker evaluates services in batches, and histories has those of one batch. A whole may be among them, but is read again. Its own
+	// evaluation edits its history, and the memory of that history is reused afterwards, so the pools must not share it.
 	slices.Sort(names)
 	wholes, err := w.readNow(ctx, slices.Compact(names))
 	if err != nil {
@@ -45,21 +46,23 @@ func (w *Worker) addWholes(ctx context.Context, histories map[string]*storage.Hi
 	return nil
 }
 
-// holdSizedElsewhere makes sure that only one service sizes each pod of a split DaemonSet. That is the service of the pod's pool, or the
-// whole if the agent that resizes the pods can give them all only one size. The changes of the other service are held back, but its
-// recommended size still counts for exports and reports.
+// holdSizedElsewhere makes sure that only one service sizes each pod of a split DaemonSet. Each such pod belongs to two services: that of
+// its pool, and the whole. Which one counts depends on the agent, the program that resizes the pods. If the agent can size each pool, the
+// pools count. If it can only give all pods the same size, the whole counts.
+//
+// The changes of the other service are held back, but its recommended size still counts for exports and reports.
 func (w *Worker) holdSizedElsewhere(s subject, d *recommender.Decision) {
-	isPool, isSplit := model.IsPool(s.labels), model.IsSplit(s.labels)
-	if w.Agents == nil || (!isPool && !isSplit) {
+	isPool, isWhole := model.IsPool(s.labels), model.IsSplit(s.labels)
+	if w.Agents == nil || (!isPool && !isWhole) {
 		return
 	}
 	why := recommender.Reason{Code: reason.SizedElsewhere}
 	switch byPool, asWhole := w.Agents.SizesPools(&tidemarkv1.Recommendation{Service: s.name, Workload: s.workload, Labels: s.labels}); {
-	case isSplit && byPool:
+	case isWhole && byPool:
 		why.Message = "each node pool has a size of its own"
 	case isPool && asWhole:
 		why.Message = "its agent gives all node pools one size, that of " + model.WithoutPool(s.name)
-	default:
+	default: // This is the service that counts. Or no agent covers the DaemonSet, so that byPool and asWhole are both false.
 		return
 	}
 	d.Hold(why)

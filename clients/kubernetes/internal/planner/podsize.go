@@ -11,18 +11,30 @@ import (
 
 // podSizer decides which size each running pod should have.
 //
-// It starts from the service's goal, the size that all pods should reach. The goal is stored in the note, the agent's annotation on the
-// workload. A pod does not simply get the goal: a person may have resized the pod, the server may hold back all changes, or the resize may
-// restart the container.
+// It starts from the service's goal, the size that all pods should reach. A pod does not simply get the goal: a person may have resized the
+// pod, the server may hold back all changes (IsHeld), or the resize may restart the container.
 //
-// The server's recommendation has a current size, from which it was computed, and a target, which it asks for. The note also has the size
-// that the agent's webhook gives to new pods (the noted size), and the size in the pod template. Whoever may edit the workload can write
-// the note, so its amounts raise a pod only as far as the recommendation or the template confirms them.
+// The sizes come from three places. Suppose that a service whose template says 1Gi has run with 4Gi, and is being lowered to 3Gi.
+//
+//   - The recommendation of Tidemark's server has the current size, from which it was computed (4Gi), and the target, which the agent is
+//     asked to apply now (3Gi). It also has the recommended size, which the service should have in the end, even while no change is asked
+//     for.
+//   - The note is the agent's annotation on the workload. It has the goal (3Gi), and the amount in the pod template (1Gi). Its Size, the
+//     "noted size", is what the agent's webhook gives to new pods (4Gi until all pods are lowered). Its Previous is the noted size before
+//     that.
+//   - A pod has the Size in its spec, the Granted size that its kubelet has applied, and the Wanted size that this file chooses.
+//
+// Whoever may edit the workload can write the note, so its amounts raise a pod only as far as the recommendation or the template confirms
+// them. The methods named confirmed... return amounts that are cut down in that way.
+//
+// The service's policy has a mode for each resource. isSized says that the resource may rise, and mayLower that it may fall. isOff says
+// that sizing is turned off, so that pods go back to the template's amount. maintainsPods says that the agent also looks after the pods
+// between changes, which it does not in a dry run, or if it is only called to apply recommendations.
 type podSizer struct {
-	*facts
+	*facts // what is known of the service: its recommendation, its note and its pods
 
-	guard  *guard
-	fitter *fitter
+	guard  *guard  // checks the preconditions of a change, such as that a restart is allowed
+	fitter *fitter // cuts a size down to what quotas, nodes and admission policies allow
 }
 
 // podSize returns the size that a running pod should have, without temporary CPU. Quotas, full nodes and earlier failures may reduce it
@@ -51,7 +63,7 @@ func (s *podSizer) minMemoryAfterKill(pod *replica) pods.Amount {
 	switch {
 	case !s.maintainsPods(): // This agent does not act on pods between changes.
 		return pods.Amount{}
-	// Neither the container was killed, nor an init container that gets the same size.
+	// Neither the container was killed, nor a follower, which is an init container that gets the same size as the container.
 	case !s.isKilledAtItsLimit(pod) && s.findKilledFollower(pod) == nil:
 		return pods.Amount{}
 	case pod.OtherResizeTime.After(killed): // A person has resized the pod since the kill.
@@ -72,10 +84,10 @@ func (s *podSizer) minMemoryAfterKill(pod *replica) pods.Amount {
 // hasAmountFromAgent reports whether a pod's amount of a resource comes from the agent, by a resize in place or from the note.
 func (fs *facts) hasAmountFromAgent(pod *replica, r pods.Resource) bool {
 	// The webhook may give a new pod only a part of the noted raise, because the pod is from an earlier template that needs less, or
-	// because of an admission policy. So an amount between the template's and the note's counts too. That does not hold for a CronJob,
-	// because a person can start a Job with any size.
-	mayHavePart := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.Workload.Kind != pods.CronJob
-	hasPartOfRaise := mayHavePart && fs.note.HasGivenMoreThan(r, pod.Size[r])
+	// because of an admission policy. So for a pod without a node, an amount between the template's and the note's counts too. That does
+	// not hold if somebody has edited the template since, nor for a CronJob, because a person can start a Job with any size.
+	mayHaveGotPartOfRaise := pod.Spec.NodeName == "" && !fs.note.IsEdited(r) && fs.Workload.Kind != pods.CronJob
+	hasPartOfRaise := mayHaveGotPartOfRaise && fs.note.HasGivenMoreThan(r, pod.Size[r])
 	return pod.IsAmountFromAgent(r) || fs.note.HasGiven(r, pod.Size[r]) || hasPartOfRaise
 }
 
@@ -101,7 +113,8 @@ func (s *podSizer) isUnderWay(r pods.Resource) bool {
 	// If no source of metrics reports the service's size, the server's current size may be outdated. A change that the agent has begun then
 	// counts even if its target equals that size.
 	isAsked := s.raises(r) || s.lowers(r) || (s.hasActiveChange && !s.IsReported)
-	// With s.field, the change goes through a custom resource, and the operator replaces the pods.
+	// s.field is set if the change is written to a field of an operator's custom resource. The operator then replaces the pods, so the
+	// agent does not resize them.
 	return isAsked && s.field == nil && s.target[r].Request > 0 && s.note.Goal().Size[r] == s.target[r]
 }
 
@@ -141,14 +154,18 @@ func (fs *facts) wasResizedSinceEvaluation(pod *replica) bool {
 }
 
 // hasMissedScaleDown reports whether a pod has more than the goal only because it was created with an earlier size, and so was left out of
-// a scale-down that the other pods have finished.
+// a scale-down that the other pods have finished. For example, the replicas were lowered from 4Gi to 3Gi, but one pod was created meanwhile
+// and got 4Gi.
+//
+// The first cases rule out a scale-down that is unsafe or no longer wanted. The last three check that the pod's request is one that it got
+// at its creation: the noted one, the previously noted one, or the template's.
 func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	request, goal := pod.Size[r].Request, s.note.Goal()
 	// If no other pod has the goal, the server takes this pod's size for the service's current size. The scale-down then counts only if the
 	// server still recommends the goal or less.
 	recommended := s.recommended()[r].Request
-	coversGoal := recommended > 0 && recommended <= goal.Size[r].Request
-	isStillRecommended := coversGoal && !pod.WasResized() && s.mayLower(r)
+	recommendsGoalOrLess := recommended > 0 && recommended <= goal.Size[r].Request
+	isStillRecommended := recommendsGoalOrLess && !pod.WasResized() && s.mayLower(r)
 	switch previous, _ := s.note.Previous(); {
 	case s.isOff(r), s.raises(r):
 		return false
@@ -165,7 +182,7 @@ func (s *podSizer) hasMissedScaleDown(pod *replica, r pods.Resource) bool {
 	case goal.Size[r].Request != s.note.Size()[r].Request:
 		// The note still has the larger size, because it is lowered only after all pods are. If this pod waited for the note, neither would
 		// ever be lowered.
-		return request == s.note.Size()[r].Request && coversGoal && s.serverSeesGoalReached(r)
+		return request == s.note.Size()[r].Request && recommendsGoalOrLess && s.serverSeesGoalReached(r)
 	case request == previous[r].Request && !pod.WasResized(): // The pod was created just before the last of the other pods was lowered.
 		return true
 	default: // The pod counts only if it has started with the template's amount.
@@ -191,7 +208,9 @@ func (s *podSizer) mayCatchUp(pod *replica, r pods.Resource) bool {
 	if !pod.IsRunning() || !pods.RestartsFor(pod.Container, r) {
 		return true
 	}
-	// The resize restarts the container. The policy has to allow that, and a replica that was OOM-killed first gets time to recover.
+	// The resize restarts the container. A replica that was OOM-killed first gets time to recover, so ten minutes (rescueDelay) must have
+	// passed since the note changed. The policy also has to allow a restart. The argument of checkRestart only begins a message, which is
+	// not needed here.
 	return s.since(s.note.ChangeTime()) >= rescueDelay && s.guard.checkRestart("") == nil
 }
 
@@ -216,9 +235,12 @@ func (s *podSizer) choosePodSizes() {
 	for _, pod := range s.pods {
 		want := s.podSize(pod)
 		want[pods.CPU] = s.chooseCPU(pod, want[pods.CPU])
+		// The workload's VerticalPodAutoscaler (Vertical) is read only on demand. If it is not read yet, requireConstraints has the agent
+		// read it and decide again. So it is asked for only when a pod would change.
 		if want != pod.Size && s.requireConstraints().Vertical != nil {
 			continue // A VerticalPodAutoscaler would replace the pod after a resize.
 		}
+		// constraint says why Wanted is less than want, and is nil otherwise. allowed is what Wanted would be if nodes and quotas had room.
 		pod.Wanted, pod.constraint = s.fitter.fitPod(pod, want)
 		pod.allowed = pod.Wanted
 		if pod.constraint != nil {
@@ -235,11 +257,11 @@ func (s *podSizer) choosePodSizes() {
 func (s *podSizer) retryDelay(pod *replica) time.Duration {
 	switch {
 	case !pod.constraint.lacksRoom && !s.isShortOfMemory(pod):
-		return RefusedInterval
+		return RefusedInterval // Minutes: a person has to change the workload or the cluster first.
 	case s.isDown(pod):
-		return DownInterval
+		return DownInterval // A few seconds: the pod is out of service for lack of memory.
 	default:
-		return BlockedInterval
+		return BlockedInterval // Half a minute: the pod runs, and room may become free.
 	}
 }
 
@@ -262,7 +284,8 @@ func (s *podSizer) missedNotedSize(pod *replica) bool {
 // hasEvaluatedSize reports whether the recommendation was computed for a pod like this one. In general, each request of the pod has to be
 // the recommendation's current one, or already its target.
 func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
-	// The pod has only started without the noted size, and the noted size is the one that was evaluated.
+	// The server has evaluated the noted size, and this pod differs only because the webhook did not give it that size. Nobody has chosen
+	// the pod's size, so it does not make the recommendation outdated.
 	if s.missedNotedSize(pod) && s.note.Size().HasRequestsOf(s.current) {
 		return true
 	}
@@ -292,7 +315,7 @@ func (s *podSizer) hasEvaluatedSize(pod *replica) bool {
 	return s.followsLoad() && hasOwnCPU
 }
 
-// checkEvaluated waits while a pod has changed since the recommendation was computed.
+// checkEvaluated returns an action that postpones the scale-down if a pod has changed since the recommendation was computed, or else nil.
 func (s *podSizer) checkEvaluated() *Action {
 	if pod := s.findPod(func(pod *replica) bool { return !s.hasEvaluatedSize(pod) }); pod != nil {
 		return wait(BlockedInterval, "it is not scaled down, as the pod %s (%s) does not have the requests and limits that were evaluated", pod.Name, pod.Size)
@@ -310,8 +333,8 @@ func (s *podSizer) loweredTarget() (lowered pods.Size) {
 	return lowered
 }
 
-// checkScaleDown waits if the target lowers a resource but may be out of date: a pod was OOM-killed after the evaluation, or has another
-// size than the one that was evaluated.
+// checkScaleDown returns an action that postpones the change if the target lowers a resource but may be out of date: a pod was OOM-killed
+// after the evaluation, or has another size than the one that was evaluated. Otherwise it returns nil.
 func (s *podSizer) checkScaleDown() *Action {
 	evaluated := s.Recommendation.GetEvaluateTime()
 	killed := s.findPod(func(pod *replica) bool { return evaluated != nil && pod.KillTime().After(evaluated.AsTime()) })
@@ -329,8 +352,11 @@ func (s *podSizer) checkScaleDown() *Action {
 // want is what the pod would get if there were no extra CPU.
 func (s *podSizer) chooseCPU(pod *replica, want pods.Amount) pods.Amount {
 	switch {
-	case !pod.HasExtraCPU && s.temporary.isWanted: // A scale-down stops at what the surge needs.
-		return want.AtLeast(pod.CPU.AtMost(s.temporary.target))
+	case !pod.HasExtraCPU && s.temporary.isWanted:
+		// A scale-down stops at what the surge needs. A pod with 4 cores that should have 1 keeps 3 if the surge needs 3. If the surge
+		// needs 6, the pod keeps its 4, because temporary CPU is not added here.
+		keptForSurge := pod.CPU.AtMost(s.temporary.target)
+		return want.AtLeast(keptForSurge)
 	case !pod.HasExtraCPU:
 	case want.Exceeds(pod.CPU) && !pod.IsBoostKept:
 		// The lasting raise is above the extra CPU, and replaces it.

@@ -22,8 +22,15 @@ import (
 // a pin, which gives them a chosen size, or a release, which ends a hold or pin. A service is one container of a workload, with all its
 // replicas.
 //
-// An effect says how the service's target changes, and which obstacles may keep the service from reaching it. The target is the size that
-// an agent, the program that resizes the pods, is asked to apply.
+// An effect describes one service. It says how the target changes, which is the size that the agent (the program that resizes the pods) is
+// asked to apply. It also lists obstacles, which are sentences such as "no agent serves it". Each kind of request has its own function:
+//
+//   - addHoldEffects reads the published recommendations. A hold cancels the changes that are pending there.
+//   - pinEffect computes a recommendation as if the pin existed, and compares its target with the pin. For example, a pin of 8 cores under
+//     a policy with a maximum of 4 gets the target 4, and an obstacle that says why.
+//   - releaseEffect computes a recommendation as if the released overrides had ended.
+//
+// A recommendation is explained by reasons, each with a code and a message. Many obstacles are such messages.
 
 // addEffect counts an effect, and adds it to the result's list of at most maxListed. Effects that change a size come first, so in a full
 // list they displace those that change nothing.
@@ -93,6 +100,7 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 			missed.Set(resource, amount)
 		}
 	}
+	// Collect the obstacles. If the team that owns the workload has opted out of Tidemark, no other obstacle matters.
 	if origin, hasOptedOut := labelname.FindOptOut(h.Labels); hasOptedOut {
 		effect.Obstacles = append(effect.Obstacles, fmt.Sprintf("its team has opted out, so Tidemark's agents apply no pin: remove %s, or resize it by hand",
 			origin.Describe(labelname.OwnPrefix+labelname.OptOut)))
@@ -122,8 +130,11 @@ func (s *Service) pinEffect(pin model.Override, h *model.History) (*tidemarkv1.O
 	return effect, nil
 }
 
-// findOverruled describes the settings that would forbid the target of r, were it not for the pin. The team that owns a workload can
-// tighten the central policy with settings of its own, such as a maximum. A pin is bound only by the central policy.
+// findOverruled describes the settings of a team that the pin overrules, so that the caller can be warned.
+//
+// The team that owns a workload can tighten the central policy with settings of its own, such as a maximum. p includes those settings, and
+// p.Central is the policy without them. Only the central policy limits a pin. So if the target of r violates p, the pin has overruled the
+// team.
 func findOverruled(p *recommender.Policy, pinned size.Size, r *tidemarkv1.Recommendation) (settings []string) {
 	if p.Central == nil {
 		return nil // The team has set nothing.
@@ -161,6 +172,7 @@ func mayOverrulePin(why *tidemarkv1.Reason) bool {
 	case reason.TeamSettingInvalid:
 		return false // It holds back other changes, but a team's settings never limit a pin.
 	default:
+		// The change has to wait, or the service has run out of memory and may need more than the pin gives.
 		return reason.IsWait(code) || reason.IsOutOfMemory(code)
 	}
 }

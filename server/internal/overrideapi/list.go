@@ -25,6 +25,9 @@ import (
 const maxPageSize = 1000
 
 // ListOverrides lists the overrides that the caller may see, the newest first. The token of a page is the last ID on the page before.
+//
+// It reads the overrides from memory, or from ClickHouse (listFromTable) if the request also asks for those that have ended. Either way, a
+// selection decides which overrides concern the requested services, and a listing keeps those that belong on the requested page.
 func (s *Service) ListOverrides(ctx context.Context, request *tidemarkv1.ListOverridesRequest) (*tidemarkv1.ListOverridesResponse, error) {
 	tenants, now := scope.FromContext(ctx), time.Now()
 	pattern := request.GetServices()
@@ -163,7 +166,8 @@ func (s *selection) has(service string) bool {
 	}
 }
 
-// includes reports whether an override applies to one of the selected services.
+// includes reports whether an override applies to one of the selected services. For the selection "shop/web:proxy", that is true of a hold
+// for the pattern "shop/*", of any override for "shop/web:proxy" itself, and of a hold for its main container "shop/web".
 func (s *selection) includes(o *model.Override) bool {
 	// The override is a hold for a pattern.
 	if o.Service == "" {
@@ -180,6 +184,7 @@ func (s *selection) includes(o *model.Override) bool {
 	return mayHoldSidecar && s.isCoveredBy(o)
 }
 
+// isCoveredBy reports whether an override applies to a selected service that exists now.
 func (s *selection) isCoveredBy(o *model.Override) bool {
 	return slices.ContainsFunc(s.summaries(), func(one *summary.Summary) bool {
 		main, _ := one.Main()

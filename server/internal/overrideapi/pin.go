@@ -138,8 +138,13 @@ type pinOptions struct {
 // pinEach makes a pin for each service to which choose gives a size. The pins take their other fields, such as author and end, from base.
 // base.Forced says whether a pin may be below what its service is known to need.
 //
-// It first reads each service, chooses its pin and previews the effect, without storing anything. It then fails if a pin was refused or
-// none was chosen. Otherwise it stores all pins together.
+//  1. The closure add runs for each service. It chooses the pin, checks it against the service's needs, and previews its effect. Nothing is
+//     stored yet.
+//  2. The call fails if no service has got a pin. It also fails if any pin was refused, except for an undo.
+//  3. commit stores all pins together, unless this is a dry run.
+//
+// For example, "shop/*" matches 20 services, and one of them needs more memory than it would get. Pin then pins none of them. Undo pins the
+// other 19, and warns about that one.
 func (s *Service) pinEach(
 	ctx context.Context, base model.Override, services []*summary.Summary, options pinOptions, choose chooseFunc,
 ) (*tidemarkv1.OverrideResult, error) {
@@ -150,7 +155,7 @@ func (s *Service) pinEach(
 	var pins []*model.Override
 	var refusals, left []string
 	isBounded := false                 // whether the policy's minimum or maximum keeps any service from its pin
-	changesTarget := map[string]bool{} // by service; such a pin is stored even if it repeats an earlier one
+	changesTarget := map[string]bool{} // by service: whether its new pin changes its published target
 	add := func(service string, p *recommender.Policy, h *model.History) error {
 		chosen, err := choose(service, p, &h.History)
 		refusals, left = append(refusals, chosen.refused...), append(left, chosen.left...)
@@ -158,7 +163,8 @@ func (s *Service) pinEach(
 		if err != nil || pin.Size == (size.Size{}) {
 			return err
 		}
-		// Needs say what the service would lack with the pin, and refuse it. Doubts are only warnings.
+		// Both results are sentences. needs say what the service would lack with the pin, and are grounds to refuse it. doubts are only
+		// warnings.
 		needs, doubts := pin.Objections(p, &h.History)
 		// Only the call Pin is refused here. Undo has already removed from its pin the resources that the service needs.
 		if len(needs) > 0 && !base.Forced && base.Kind == model.KindPin {
@@ -183,6 +189,7 @@ func (s *Service) pinEach(
 		effect.Obstacles = slices.Concat(effect.GetObstacles(), needs, doubts)
 		// Central is the policy without the settings of the workload's team, which do not limit a pin. It is nil if there are none.
 		isBounded = isBounded || isCutByBounds(cmp.Or(p.Central, p), pin, model.SizeFromAPI(effect.GetTarget()))
+		// If the same pin exists already, the new one is usually dropped as a retry. Note whether it would change the target all the same.
 		changesTarget[service] = !beginsLater && s.movesTarget(&o, effect)
 		addEffect(result, effect)
 		return nil
@@ -242,9 +249,11 @@ func isCutByBounds(p *recommender.Policy, pin recommender.Pin, target size.Size)
 	})
 }
 
-// redateFuturePins handles pins that a server whose clock was ahead has dated in the future. They are in force already. Of several pins for
-// a resource, the one with the latest start decides, so they would win over the new pin. The function returns copies of them that start
-// just before the new pin, in their old order.
+// redateFuturePins makes sure that a new pin wins over existing ones, even if a server's clock was wrong.
+//
+// Of several pins for a resource, the one with the latest start decides. A server whose clock was ahead may have stored a pin that is in
+// force already, but has a start in the future. That pin would win over the new one. The function returns copies of such pins that start
+// just before the new pin was created, in their old order.
 func redateFuturePins(set *override.Set, pin *model.Override) (redated []*model.Override) {
 	now := pin.Created.Time
 	for _, other := range slices.Backward(set.Of(pin.Service, pin.Service)) {

@@ -78,6 +78,13 @@ func (s *Service) Release(ctx context.Context, request *tidemarkv1.ReleaseReques
 
 // chooseReleased returns the overrides that a request ends, as copies that are marked as released. staying counts the pins that stay in
 // force because only the holds end.
+//
+// It first collects the holds and pins that the request selects and that the caller may end. A request with an ID or the flag all ends them
+// all. Any other request is called general, and ends only one kind. For example, "shop/web" has a hold and a pin:
+//
+//  1. A general request for "shop/web" ends the hold. The pin stays.
+//  2. The same request within five minutes (repeatTime) is refused, because it may be a retry of the first.
+//  3. The same request after that time ends the pin.
 func (s *Service) chooseReleased(
 	tenants *scope.Scope, request *tidemarkv1.ReleaseRequest, signature model.Signature, set *override.Set,
 ) (released []*model.Override, staying int, err error) {
@@ -94,6 +101,7 @@ func (s *Service) chooseReleased(
 		ended := *o
 		ended.Released = signature
 		switch {
+		// This hold has been released before. The set keeps ended overrides for a while.
 		case o.Kind == model.KindHold && o.Released.Time.After(lastRelease):
 			lastRelease = o.Released.Time
 		case o.HasEnded(signature.Time): // It is over already.
@@ -161,8 +169,9 @@ func selects(request *tidemarkv1.ReleaseRequest, o *model.Override) bool {
 		return false
 	case o.Service != "":
 		return nameglob.Match(asked, o.Service)
-	// Both are patterns, and the request must cover all that the override covers. Matching one against the other shows that only for *:
-	// "shop/?" matches the text "shop/*", but covers fewer services.
+	// Both are patterns, and the request must cover every service that the override covers. To check that, match the override's pattern as
+	// if it were a name. This is valid only if * is the request's only wildcard: "shop/?" matches the text "shop/*", but covers fewer
+	// services.
 	default:
 		return !strings.ContainsAny(asked, `?[\`) && nameglob.Match(asked, o.Pattern)
 	}

@@ -21,11 +21,16 @@ const repeatTime = 5 * time.Minute
 // callOverrides has the overrides that one API call writes to the table, and those that it lists in its response.
 type callOverrides struct{ stored, listed []*model.Override }
 
-// add adds a new override to the call. If it only repeats an earlier override, nothing is stored, and the earlier one is listed.
+// add adds a new override to the call. It looks for an earlier override that asks for the same (findRepeated), and there are three cases:
 //
-// The new override replaces the earlier one if it lasts longer, is newly forced, or would have an effect that the earlier one has lost.
-// That happens when a later pin has taken over, or when somebody has raised a pinned service by hand. changesTarget has the services for
-// which the new override would change the size that is to be applied.
+//   - There is none. The new override is stored.
+//   - There is one, but the new override makes a difference, and replaces it. That is so if it ends later or is newly forced (addsTo), or
+//     if another pin has taken over from the earlier one (hasLaterPin). It is also so if the service is in changesTarget: the new pin
+//     changes the size that is to be applied, for example because somebody has raised the pinned service by hand.
+//   - Otherwise the request is a retry. Nothing is stored, and the response lists the earlier override.
+//
+// For example, a hold for two hours is sent at 10:00. Sent again at 10:01, it is a retry. Sent again at 11:00, it replaces the first hold,
+// and lasts until 13:00.
 func (c *callOverrides) add(set *override.Set, o *model.Override, changesTarget map[string]bool) error {
 	earlier := findRepeated(set, o)
 	switch {

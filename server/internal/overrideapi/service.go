@@ -4,6 +4,10 @@
 //
 // A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. A caller's token may be
 // limited to some tenants, which are its scope.Scope. A nil scope stands for all tenants.
+//
+// The calls Hold, Pin and Undo take the same steps. readTerms checks the period, and finds the services that the request's name or pattern
+// selects. The call then builds its overrides and describes their effects. Finally, commit stores the overrides in ClickHouse and puts them
+// into force.
 package overrideapi
 
 import (
@@ -186,9 +190,11 @@ func (s *Service) isName(tenants *scope.Scope, text string) (bool, error) {
 	return false, nil
 }
 
-// isOnlyName reports whether a text with wildcard characters is to be taken literally. That is so if a service has exactly this name, and
-// the text matches no service as a pattern. If the name always won, a service that is literally called shop/* would keep a hold of shop/*
-// from applying to the whole tenant.
+// isOnlyName reports whether a text with wildcard characters is to be taken literally, because the name of a service may contain such
+// characters. That is so if a service has exactly this name, and the text matches no service as a pattern.
+//
+// The pattern has to win otherwise. If it did not, a service that is literally called "shop/*" would keep a hold of "shop/*" from applying
+// to the whole tenant.
 func (s *Service) isOnlyName(tenants *scope.Scope, text string) bool {
 	if !tenants.Contains(text) || !s.worker.State.Has(text) {
 		return false
@@ -263,7 +269,11 @@ func checkOverrideLimit(set *override.Set, o *model.Override) error {
 		fmt.Sprintf("there are already %d holds and pins for %s: release some", count, subject))
 }
 
-// commit stores the overrides that choose selects, puts them into force and lists them in the result. A dry run only lists them.
+// commit stores the overrides of one API call, puts them into force and lists them in the result. A dry run only lists them.
+//
+// choose gets the existing overrides, and fills in a callOverrides: stored has the rows to write, and listed has the overrides to show in
+// the response. The two differ if a request repeats an existing override, which is then listed but not stored again. Except in a dry run,
+// choose runs under the store's lock, so no other call on this server changes the overrides meanwhile.
 func (s *Service) commit(ctx context.Context, isDryRun bool, result *tidemarkv1.OverrideResult, choose func(*override.Set, *callOverrides) error) error {
 	var chosen callOverrides
 	remember := func(set *override.Set) ([]*model.Override, error) {

@@ -35,6 +35,12 @@ type cluster struct {
 }
 
 // findClusters returns each cluster once, ordered by name.
+//
+// It makes a candidate of each report, and goes through them with the best first (rank). A candidate that describes a cluster which is
+// already in the result (repeats) only fills in that cluster's missing name and prices (complete). Any other candidate is a new cluster.
+//
+// For example, an unnamed report from the API server and a report named "prod" from Prometheus list the same nodes. The result is one
+// cluster "prod", with the nodes from the API server.
 func findClusters(reports []clickhouse.NodeReport, now time.Time) (clusters []*cluster) {
 	candidates := make([]*cluster, len(reports))
 	for i, report := range reports {

@@ -1,10 +1,21 @@
 // Package queue decides which service is evaluated next. A service is one container of a workload, and an evaluation computes its
 // recommended size. The queue holds every service at most once.
 //
-// client-go's workqueue does the work: it never gives out a service twice at once, and it delays those that failed. A map beside it holds
-// the triggers, attempts and errors that people want to see.
+// A request for an evaluation takes these steps:
 //
-// Services wait in one of three lanes, by priority: urgent (Manual and Signal), surging (Surge) and routine (Periodic).
+//  1. Enqueue puts the service into one of three lanes, by the trigger of the request. In the order of priority, they are urgent (Manual
+//     and Signal), surging (Surge) and routine (Periodic). Further requests for a waiting service join the same Evaluation.
+//  2. A worker takes a batch of services, with Take or one of its variants. Their evaluations are now running. A request that comes now
+//     creates a second Evaluation, which waits until the running one has ended.
+//  3. The worker calls Finish for each service. After a failure the service backs off, which means that it waits for a retry. After too
+//     many failures it is given up until the next request.
+//
+// Preemption is the exception to step 2. While the worker allows it (AllowPreemption), a request with a higher priority takes the service
+// out of the running batch, and the service waits in its new lane. For example, a routine batch of 500 services is being read when one of
+// them is OOM-killed. Another worker then evaluates that service at once, and the first goes on with 499.
+//
+// The queue has two parts. client-go's workqueue (Queue.work) holds only names: it never gives out a service twice at once, and it delays
+// the retries. The map Queue.items has each service's evaluations, attempts and last error.
 package queue
 
 import (
@@ -91,7 +102,7 @@ func (e *Evaluation) Done() <-chan struct{} { return e.done }
 // Err returns why the evaluation failed. It may be called once Done is closed.
 func (e *Evaluation) Err() error { return e.err }
 
-// Urgent reports whether the evaluation has any trigger other than Periodic.
+// Urgent reports whether the evaluation has any trigger other than Periodic. That covers the surging lane as well as the urgent one.
 func (e *Evaluation) Urgent() bool { return e.priority() != routine }
 
 // New returns an empty queue. All fields of the retries must be above 0.
@@ -139,7 +150,7 @@ func (q *Queue) Enqueue(service string, trigger Trigger) (evaluation *Evaluation
 	if !backsOff || preempts {
 		q.work.Add(service)
 	}
-	// The workqueue gives a service out again only after Done. The worker that had it will not call Finish for it any more.
+	// The workqueue gives a service out again only after Done, which Finish normally calls. No Finish will come for a preempted service.
 	if preempts {
 		q.work.Done(service)
 	}
@@ -166,9 +177,11 @@ func (i *item) preempt() bool {
 	if !i.isPreemptible || i.next == nil {
 		return false
 	}
+	// A lower number is a higher priority.
 	if i.next.priority() >= i.running.priority() {
 		return false
 	}
+	// Add the triggers of the running evaluation to the waiting one, and end the running one when that has ended.
 	go i.running.follow(i.request(i.next.Since, i.running.Triggers...))
 	i.running, i.isPreemptible = nil, false
 	return true
@@ -188,6 +201,8 @@ func (q *Queue) AllowPreemption(batch map[string]*Evaluation) { q.setPreemptible
 // EndPreemption ends AllowPreemption, and deletes the preempted services from the batch.
 func (q *Queue) EndPreemption(batch map[string]*Evaluation) { q.setPreemptible(batch, false) }
 
+// setPreemptible marks the services of a batch. It deletes from the batch those that have been preempted, and those that it preempts itself
+// because a more urgent request is already waiting.
 func (q *Queue) setPreemptible(batch map[string]*Evaluation, isPreemptible bool) {
 	var preempted []string
 	q.mu.Lock()
@@ -277,6 +292,7 @@ func (q *Queue) takeLocked(limit int, endsWith priority) map[string]*Evaluation 
 			continue
 		}
 		batch[service] = evaluation
+		// This was the last service of a lane that must be answered soon, so do not fill the batch with less urgent ones.
 		if lane := evaluation.priority(); lane <= endsWith && !q.order.waits(lane) {
 			break
 		}

@@ -1,8 +1,14 @@
 // Package scope restricts an API caller to the services of some tenants. A service is one container of a workload. It is named tenant/name,
 // where the tenant is usually a namespace.
 //
-// A scope also says in which namespaces and clusters the tenants' workloads may be. That keeps a source, the program that reports
-// workloads, from having somebody else's workload resized.
+// A Scope comes from the caller's token, and is used in three ways:
+//
+//   - Contains and Check say whether the caller may access a service. The tenant "shop" may access "shop/web".
+//   - CheckNamespace and CheckCluster say where the tenants' workloads may be. A source, the program that reports workloads, says which
+//     workload each service stands for. Without these checks, it could report "shop/web" as a Deployment in another team's namespace, and
+//     have that resized.
+//   - Qualify and Reveal keep apart the names that callers choose freely, such as that of an agent. The name "cron" of the tenant "shop" is
+//     stored as "cron (tenants shop)".
 //
 // One thing is not hidden: the revision numbers of recommendations are shared by all tenants. A watch can thus tell that some
 // recommendation of another tenant has changed, but not which.
@@ -168,9 +174,10 @@ func (s *Scope) ListsClusters() bool { return s != nil && len(s.clusters) > 0 }
 
 // CheckCluster returns ErrDenied unless the tenants may have workloads in a namespace of a cluster, which is "" if it has no name.
 //
-// A scope that lists no clusters allows any cluster, because its namespaces already limit it. If it also allows all namespaces, only the
-// names of its tenants can limit it. A named cluster is then allowed if a tenant is named after the cluster, the namespace, or both with a
-// hyphen between them.
+//   - If the scope lists clusters, only those are allowed.
+//   - If it lists none, but is limited to some namespaces, any cluster is allowed. The namespaces are enough of a limit.
+//   - If it lists none and allows all namespaces, the names of its tenants are the only limit. The namespace "shop" in the cluster "eu"
+//     then needs a tenant named "eu", "shop" or "eu-shop". A cluster without a name is allowed.
 func (s *Scope) CheckCluster(cluster, namespace string) error {
 	isTenant := func(name string) bool { return slices.Contains(s.prefixes, name+"/") }
 	switch {

@@ -17,8 +17,16 @@ import (
 // Usually a recommendation is saved in ClickHouse before watchers see it. But when a person puts changes on hold, the published ones have
 // to be withdrawn at once, also while ClickHouse is down. An amendment is such an edit: it is shown first, and saved later.
 //
-// An evaluation that began before an amendment must not overwrite it. So the state has a logical clock, the epoch. An evaluation takes the
-// epoch before it reads anything, and its result is refused if the service was amended at a later epoch.
+// Amend must keep two kinds of work that are under way from undoing the edit. Both checks use the epoch, a counter that serves as a logical
+// clock:
+//
+//   - An evaluation takes the epoch before it reads anything. Its result is refused if the service's record.amended is higher. For example,
+//     an evaluation begins at epoch 7, and a hold amends the service at epoch 8. The result fails with ErrOutdated, and the service is
+//     evaluated again, now with the hold.
+//   - A write to ClickHouse takes the epoch too. If State.amended is higher when the write returns, it starts over, whichever service was
+//     amended.
+//
+// Amend has two steps. outdate sets both fields for all the services at once. Then amend edits the recommendations, a chunk at a time.
 
 // ErrOutdated says that a service was amended or recreated while it was evaluated. Evaluate it again.
 var ErrOutdated = errors.New("the evaluation is outdated")
@@ -97,8 +105,9 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 			continue
 		}
 		amended := s.replace(model.Change{Recommendation: r, Encoded: encoded})
-		// An edit changes no labels. The epoch is the one that overtakeWritesLocked sets below, so it also outdates an evaluation that has
-		// read the old record since the call of outdate.
+		// replace has marked the labels as changed, but an edit changes none, so restore that mark. Also outdate the service once more,
+		// because an evaluation may have read the old record since the call of outdate. s.epoch+1 is the epoch that overtakeWritesLocked
+		// sets below.
 		amended.relabelled, amended.amended = old.relabelled, s.epoch+1
 		s.unsaved[service] = true
 	}
@@ -116,6 +125,7 @@ func (s *State) amend(services []string, edit func(*tidemarkv1.Recommendation) b
 func (s *State) reissue() {
 	s.reissued.Do(func() {
 		s.Amend(s.Names(), func(r *tidemarkv1.Recommendation) bool {
+			// s.began is the newest revision that was loaded. Reporting an edit is enough to get a new revision.
 			return r.GetRevision() <= s.began
 		})
 	})

@@ -18,6 +18,17 @@ import (
 // This file selects services for lists and watches. A service is one container of a workload. It is named tenant/name, where the tenant is
 // usually a namespace. Two kinds of services have a suffix: a sidecar is named after its pod's main container, as in "shop/web:proxy", and
 // the pods of a DaemonSet in one node pool may be a service such as "shop/logs@batch".
+//
+// A service has to meet all conditions of a Filter: its name, its labels, the state of its recommendation, and the least size of its
+// change. There are three checks:
+//
+//   - MatchesName looks only at the name, to rule a service out cheaply.
+//   - Matches checks all conditions, for lists and searches.
+//   - Watches checks all conditions too, for a watch. It also hides sidecars and node pools unless the watcher has asked for them
+//     (hidesFromWatch).
+//
+// For example, the pattern "shop/*" selects "shop/web:proxy" in a list. A watch gets that sidecar only with allContainers, or with a name
+// or pattern that has the colon, such as "shop/*:*".
 
 // FilterError says which field of a filter is wrong, and how.
 type FilterError struct {

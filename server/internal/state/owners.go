@@ -12,8 +12,14 @@ import (
 // the server, and agents resize their workloads.
 //
 // Two services can point at the same Kubernetes workload, for example after the names of services have changed, or when a source of another
-// tenant names it. An agent would then resize that workload for both. This file records which workload each service claims, and decides
-// which of the services owns it.
+// tenant names it. An agent would then resize that workload for both. This file lets only one of them own the workload:
+//
+//  1. setClaim records the workload that each service points at, its claim. State.claims lists the claims by namespace/name, oldest first.
+//  2. competesWith says whether two claims in such a list mean the same workload. They may differ in cluster, kind, container or UID.
+//  3. Owner decides between competing claims. The older one usually wins.
+//
+// For example, "shop/web" claims the Deployment web in the namespace shop. Later "search/x" claims it too. Owner returns "" for "shop/web",
+// which is sized as usual. For "search/x" it returns "shop/web", and the caller then stops all changes of "search/x".
 
 // claim is the workload that agents resize for a service. It is the one that a source has reported, or else the one that the
 // service's name implies.
@@ -58,8 +64,9 @@ func (c *claim) competesWith(other *claim) bool {
 		return c.cluster == other.cluster
 	case other.cluster == "":
 		return !differ(c.uid, other.uid)
-	// The claim other names a cluster, and c does not. So c may be in a different cluster that has no name. Assume so, and let both have
-	// their workload, if c's service is named after its workload, as is the default, or if c has another UID, which agents can check.
+	// Only other names a cluster. So c may mean the same workload, or one in a second cluster that has no name. Assume the second cluster,
+	// and so no conflict, in two cases: c's service is named after its workload, as is the default, or c has another UID, which agents can
+	// check.
 	default:
 		return c.path != c.main && (c.uid == "" || c.uid == other.uid)
 	}
@@ -93,6 +100,7 @@ func (s *State) Owner(service string, w *tidemarkv1.Workload, labels map[string]
 	own := newClaim(service, w, labels)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// isTaken reports whether the service of a claim had lost its workload in its latest evaluation.
 	isTaken := func(c *claim) bool { return s.records[c.service].summary.HasReason(reason.WorkloadTaken) }
 	claims := s.claims[own.path]
 	// s.claims has the claims of a workload oldest first. position is -1 if this service has none there yet.
@@ -101,6 +109,7 @@ func (s *State) Owner(service string, w *tidemarkv1.Workload, labels map[string]
 		if !own.competesWith(other) {
 			continue
 		}
+		// isFirst says that other ranks before this service. The older claim does, unless exactly one of the two has lost before.
 		isFirst := position < 0 || i < position
 		if position >= 0 && isTaken(other) != isTaken(claims[position]) {
 			isFirst = !isTaken(other)

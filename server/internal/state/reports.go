@@ -20,6 +20,10 @@ import (
 // An agent resizes the pods of a service, which is one container of a workload. It reports what it did with a recommendation: it has
 // applied, deferred or refused the change, or has failed. This file stores such a report in ClickHouse, as part of the service's
 // recommendation. The report names the revision, or version, of the recommendation that it is about.
+//
+// Reports share inserts. Report appends its report to State.reports, and then has saveReports called, which saves all that wait there. The
+// report of an applied change first waits for others in State.applied. Any other report is saved at once. So a call of saveReports may find
+// that an earlier call has already saved its reports, and then writes nothing.
 
 // pendingReport is a report that waits for the next write. Until it is saved, its fields saved and err are guarded by State.writing.
 type pendingReport struct {
@@ -69,8 +73,8 @@ func (s *State) newReportWriter() *gather.Writer[*pendingReport] {
 	}
 }
 
-// saveReports saves some reports, and with them all others that wait. s.write calls the first function to choose the changes, possibly more
-// than once, and the second when they are saved.
+// saveReports saves the reports in own, and with them all others that wait in s.reports. s.write calls the first function to get the
+// changes, possibly more than once. It calls the second function when they are saved.
 func (s *State) saveReports(ctx context.Context, own []*pendingReport) error {
 	var batch []*pendingReport
 	return s.write(ctx, func() ([]storage.Change, error) {
@@ -115,9 +119,11 @@ func (s *State) reportChanges(batch []*pendingReport) (changes []storage.Change)
 	return changes
 }
 
-// shownReport returns the report to show with a recommendation. If an agent has reported a size as applied, but replicas are still being
-// OOM-killed, the report is shown as deferred. That agent may not watch the replicas, or may be gone.
+// shownReport returns the report to store and show with a recommendation. That is usually the agent's own. But an agent may report a size
+// as applied while replicas are still being OOM-killed, because it does not watch the replicas, or is gone by now. The server then
+// overrules the report: it shows the outcome as deferred.
 func shownReport(r *tidemarkv1.Recommendation) *tidemarkv1.ScalingReport {
+	// Start from what the agent has sent, so that an overruled report shows as applied again once the kills stop.
 	report := model.AsReported(r.GetScalingReport())
 	switch {
 	case report.GetOutcome() != tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED:

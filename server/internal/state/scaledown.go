@@ -14,8 +14,15 @@ import (
 // for each service, whether a scale-down counts against that limit.
 //
 // A recommendation has a target, the size that an agent is to apply, and a revision, which is the time of its publication in microseconds.
-// A scale-down is open while the target is below the current size. It counts while it is open, and for some time afterwards. The end of
-// that time is stored in the recommendation as brake_end_time.
+// A scale-down is open while the target is below the current size. It counts while it is open, and then until the recommendation's
+// brake_end_time. Three methods keep this up to date:
+//
+//   - follow runs before a new recommendation is stored. If the scale-down has been made or withdrawn, it sets brake_end_time.
+//   - followReport runs before an agent's report is stored. If the agent may have resized a pod, it extends brake_end_time.
+//   - next runs when either is published. It derives the new ScaleDown from the recommendation.
+//
+// For example, a service with 4 GiB gets the target 2 GiB at 10:00. If it is found to have 2 GiB at 10:10, the scale-down counts until
+// 11:10. If the target is instead withdrawn at 10:10, before an agent has begun, the scale-down counts until 10:15.
 
 // How long a scale-down counts against the brake after it is over.
 const (
@@ -103,6 +110,7 @@ func (d *ScaleDown) next(r *tidemarkv1.Recommendation, deleted bool) *ScaleDown 
 		return nil
 	}
 	next := &ScaleDown{Open: open, Since: time.UnixMicro(r.GetRevision())}
+	// These sizes leave out the changes that the brake ignores, such as one to a size that a person has chosen.
 	next.current, next.target = model.BrakedSizes(r)
 	next.lastOpen = r.GetRevision()
 	if d != nil && !open {
@@ -131,6 +139,7 @@ func (d *ScaleDown) stillAwaitsRelease(r *tidemarkv1.Recommendation) bool {
 	if d == nil || !d.awaitsRelease || !r.GetNeedsRestart() || r.GetScalingReport().GetConstraint() != model.NextRelease {
 		return false
 	}
+	// granted is the current size, but with the smaller memory that the brake has already let through.
 	granted, target := model.BrakedSizes(r)
 	granted.MemoryBytes = d.target.MemoryBytes
 	return !granted.Exceeds(target)
@@ -170,8 +179,8 @@ func (d *ScaleDown) followReport(r *tidemarkv1.Recommendation) {
 // isRecent reports whether d is open, or has stopped counting less than an hour ago.
 func (d *ScaleDown) isRecent() bool { return d != nil && (d.Open || time.Since(d.End) < afterLoss) }
 
-// hasLost reports whether the service now has less of any resource than when d was published. Replicas count only if the target lowered
-// them, because otherwise an autoscaler may have removed them.
+// hasLost reports whether the service has shrunk: the size now has less of some resource than the service had when d was published.
+// Replicas count only if the target lowered them, because otherwise an autoscaler may have removed them.
 func (d *ScaleDown) hasLost(now size.Size) bool {
 	if d.target.Replicas >= d.current.Replicas {
 		now.Replicas = d.current.Replicas

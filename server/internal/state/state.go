@@ -1,12 +1,23 @@
 // Package state holds the latest recommendation of every known service, and tells watchers of changes. A service is one container of a
 // workload. Watchers are API clients, such as the agents that resize pods.
 //
-// A change is written to ClickHouse before it is shown to anybody, so a new server can load all that was shown. The one exception is an
-// amendment (Amend): it withdraws a change at once, even while ClickHouse is down, and is saved later.
+// A service goes through these steps:
 //
-// Two counters order the changes. A revision numbers each published change, and watchers resume from it. It is the Unix time in
-// microseconds, raised where needed to keep it increasing. The epoch is a logical clock within one process. Callers take it before they
-// read from ClickHouse, so the state can refuse a result that is based on data from before a later change.
+//  1. Add makes it known. Its record is pending, and watchers are not told of it.
+//  2. Put stores the result of each evaluation, called an answer, if it differs from the previous one.
+//  3. Delete marks the record as deleted. It is kept for a day, for watchers that have missed the deletion.
+//
+// Put and Delete go through write, which first saves a change in ClickHouse, and only then publishes (shows) it to watchers. So a new
+// server can load all that was shown. The one exception is an amendment (Amend). It withdraws a change at once, even while ClickHouse is
+// down, and is saved later.
+//
+// There are two counters, with different purposes:
+//
+//   - The revision is for watchers. It numbers each published change, and a watcher resumes from the last one that it has seen. It is the
+//     Unix time in microseconds, raised where needed to keep it increasing.
+//   - The epoch detects stale results within this process. A caller takes it (Epoch) before it reads from ClickHouse, and passes it in with
+//     the result. For example, a read that began at epoch 7 finds a service gone, but a read at epoch 8 has found it again. The deletion is
+//     then refused. Likewise, an answer from epoch 7 is refused if the service was amended at epoch 8.
 package state
 
 import (
@@ -190,9 +201,11 @@ func (s *State) addLocked(epoch int64, service storage.Service) {
 	s.setClaim(added, claimOf(service.Name, service.Workload, service.Labels))
 }
 
-// Put saves the answers that differ from the stored recommendations, and shows them to watchers. All services are evaluated regularly, so
-// saving every answer would write a row for each of them every time. For the same reason, explanations are not stored but computed on
-// request. It returns ErrOutdated if a service was amended during its evaluation.
+// Put saves the answers that differ from the stored recommendations, and shows them to watchers. It returns ErrOutdated if a service was
+// amended during its evaluation.
+//
+// All services are evaluated regularly, so saving every answer would write a row for each of them every time. For the same reason,
+// explanations are not stored but computed on request. An answer that is not saved still updates the service's summary in memory.
 func (s *State) Put(ctx context.Context, answers []Answer) error {
 	return s.write(ctx, func() ([]storage.Change, error) {
 		var changes []storage.Change
@@ -215,8 +228,8 @@ func (s *State) Put(ctx context.Context, answers []Answer) error {
 			answer.Revision = 0
 			// Keep the agent's latest report, which may have come while the service was evaluated.
 			answer.ScalingReport = before.GetScalingReport()
-			// The tables record, for each resource, when a target ends without having been applied. If they may differ from what is shown,
-			// it is unknown which targets they have, so end them all.
+			// ClickHouse keeps past targets, by which Tidemark recognizes its own resizes. Tell it, for each resource, if the previous
+			// target has ended without being applied. After an unsaved change, it is unknown which targets ClickHouse has, so end them all.
 			ends := endedTargets(before, answer.Recommendation)
 			if s.isUnsaved(answer.GetService()) {
 				ends = [3]bool{true, true, true}
@@ -377,8 +390,8 @@ func (s *State) publish(changes []storage.Change, epoch int64, shown func()) boo
 
 // nextRevision returns a new revision. It is higher than all earlier ones, whatever the clock does. s.mu must be held.
 //
-// A server that may have lost its leadership still amends recommendations. Those revisions are dated when it was last sure to lead, so that
-// they are lower than the next leader's. Otherwise its watchers would ignore that leader's answers.
+// A server that may have lost its leadership still amends recommendations. Its revisions must stay below the next leader's, or its watchers
+// would ignore that leader's answers. So the time in a revision is never later than when this server was last sure to lead.
 func (s *State) nextRevision() int64 {
 	now := time.Now().UnixMicro()
 	if s.Fence != nil {

@@ -71,8 +71,9 @@ func (e *Evaluation) EvaluateTime() time.Time { return time.Unix(0, e.evaluateTi
 // IsEvaluated reports whether this server has evaluated the service.
 func (e *Evaluation) IsEvaluated() bool { return e.evaluateTime != 0 }
 
-// UsageOf summarizes a history. Time without replicas counts as no usage. It skips impossible values, which would spoil the
-// sums of the whole fleet.
+// UsageOf summarizes a history. The peaks are those of one replica, and the means are those of all replicas together. Slots in which the
+// service was scaled to zero count as zero usage, and so lower the means. Impossible values are skipped, because they would spoil the sums
+// over all services.
 func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth float64) *Usage {
 	var sum savings.Amount
 	var cpuSlots, memorySlots, peakCPU, peakMemory int64
@@ -145,8 +146,11 @@ func lastHour(h *recommender.History) (mean savings.Amount) {
 	return mean
 }
 
-// freedSinceFirst returns how much less the replicas reserve than they would with the oldest size in the history. A pod reserves at least
-// the requests of its init containers, so a part of a scale-down may free nothing. That part is stillReserved.
+// freedSinceFirst returns what scale-downs have saved: how much less the replicas reserve now than with the oldest size in the history.
+//
+// A pod reserves at least the requests of its init containers, so a part of a scale-down may free nothing. That part is stillReserved. For
+// example, a request went from 4 GiB to 1 GiB, and an init container requests 2 GiB. For each replica, 2 GiB are then freed, and 1 GiB is
+// still reserved.
 //
 // A request that was unknown or missing in the oldest size is left out. replicaGrowth is the share of replicas that an autoscaler has added
 // because of the smaller size.
@@ -154,6 +158,7 @@ func freedSinceFirst(h *recommender.History, labels map[string]string, replicaGr
 	if len(h.Changes) == 0 {
 		return freed, stillReserved
 	}
+	// first becomes the oldest requests, and reserved what a pod reserves now. h.Changes has the sizes, oldest first.
 	first, reserved := h.Current, h.Current
 	for i, label := range [...]string{size.CPU: labelname.StillReservedCPU, size.Memory: labelname.StillReservedMemory} {
 		r := size.Resource(i)

@@ -4,6 +4,17 @@
 // A recommendation has three sizes: the current one, the recommended one, and the target, which an agent is to apply to the pods now. The
 // target differs from the recommended size while a change is held back. Coded reasons explain the recommendation, and the service's policy
 // says which changes are allowed.
+//
+// New copies what is needed from a recommendation into a Summary. A Summary says in several ways that something is wrong:
+//
+//   - Alert is the most important reason that needs a person, with its message. If the service is short of CPU or memory and its scale-up
+//     is held back, Hold is the reason for that.
+//   - Attention is only a category, such as crash loop or misconfigured, by which services are sorted and counted. It is computed on each
+//     call, because an OOM kill counts for one day.
+//   - OpenAttention is the same, but ignores an OOM kill if the service has been given enough memory since (IsRescued).
+//
+// For example, a service is OOM-killed at 1 GiB and raised to 2 GiB. For a day its Attention is OUT_OF_MEMORY, but its OpenAttention is
+// UNSPECIFIED, which means none.
 package summary
 
 import (
@@ -167,6 +178,7 @@ func outcomeOf(r *tidemarkv1.Recommendation) tidemarkv1.ScalingOutcome {
 	return r.GetScalingReport().GetOutcome()
 }
 
+// attentionOf returns the category of attention that follows from a recommendation and the codes of its reasons. The first match wins.
 func attentionOf(r *tidemarkv1.Recommendation, codes []string) tidemarkv1.Attention {
 	has := func(code string) bool { return slices.Contains(codes, code) }
 	switch {
@@ -256,6 +268,7 @@ func (s *Summary) IsRescued(now time.Time) bool {
 	return s.Attention(now) == tidemarkv1.Attention_ATTENTION_OUT_OF_MEMORY && s.hasGotMemory()
 }
 
+// hasGotMemory reports whether the service has more memory than when it last ran out (HasOutgrown), and needs no more.
 func (s *Summary) hasGotMemory() bool { return s.HasOutgrown && !s.lacksMemory }
 
 // OpenAttention is like Attention, but a service that has been rescued needs none.

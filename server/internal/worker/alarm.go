@@ -22,8 +22,14 @@ import (
 // raiseTime returns the time at which a decision's raise of CPU or memory counts for the alarm, as Unix time in milliseconds. It returns 0
 // if the decision has no raise that counts.
 //
-// A raise is decided again in each evaluation until it is applied, but should count only from when it first came up. So a raise counts now
-// only if it exceeds the previous recommendation. Otherwise it is dated by its cause, such as the arrival of an OOM kill.
+// A raise is decided again in each evaluation until it is applied. If each of them returned the present time, the raise would count for as
+// long as it waits. So the time depends on the case:
+//
+//   - The raise is new: it exceeds the previous recommendation. It counts from now, unless it comes from the first usage data of the
+//     service.
+//   - Any other urgent raise counts from when its signal, such as an OOM kill, arrived at the server.
+//   - Any other raise for a configured amount of memory, such as a heap size, counts from when the previous recommendation was published.
+//   - The remaining raises return 0. If such a raise has counted before, the service's summary still has that time.
 func (w *Worker) raiseTime(service string, h *storage.History, p *recommender.Policy, d *recommender.Decision) (since int64) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if d.Target.Get(r) <= d.Current.Get(r) || isRoutine(p, d, r) {
@@ -68,15 +74,17 @@ func isRoutine(p *recommender.Policy, d *recommender.Decision, r size.Resource) 
 	}
 }
 
-// DescribeMassRescues returns a sentence if more than the given share of the fleet was raised within the last hour. Otherwise it returns
-// one for each tenant (usually a namespace) where that is so. A faulty source is then more likely than so many services that need more at
-// once. A share of 0 turns the check off.
+// DescribeMassRescues returns the sentences of the alarm. A rescue here is any raise that raiseTime counts.
+//
+// It returns one sentence if more than the given share of the fleet was raised within the last hour. Otherwise it returns one for each
+// tenant (usually a namespace) where that is so. A faulty source is then more likely than so many services that need more at once. A share
+// of 0 turns the check off.
 func DescribeMassRescues(share float64, all []*summary.Summary) (sentences []string) {
 	if share == 0 {
 		return nil
 	}
-	// Count as the brake does, with one budget for the fleet, one for each tenant, and one for all small tenants together. A service's
-	// field Rescued has the result of raiseTime.
+	// Reuse the brake's budgets. A budget is a set of services, such as the fleet or one tenant. Its capacity is the given share of them,
+	// but at least 10. b.use counts a service in each budget that it belongs to. The field Rescued has the result of raiseTime.
 	b, rescued := newBudgets(share, all, func(*summary.Summary) bool { return true }), map[string]int{}
 	hourAgo := time.Now().Add(-time.Hour).UnixMilli()
 	for _, service := range all {

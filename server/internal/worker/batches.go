@@ -13,6 +13,10 @@ import (
 
 // Workers read the histories of up to 500 services (containers of workloads) in one batch. A small or busy ClickHouse may lack the time or
 // the memory for that. This file halves the size of batches when that happens, and lets it grow again later.
+//
+// For example, a read of 500 services runs out of memory or takes 15 seconds, so the limit becomes 250 (halve). A minute later, 250
+// services are read in 3 seconds. Twice as many would take 6 seconds, which is less than half of slowRead, so the limit doubles (noteRead).
+// It has then reached the configured size, and ends.
 
 const (
 	// slowRead is how long the read of a batch may take before later batches are made smaller.

@@ -20,8 +20,8 @@ import (
 // scale-downs.
 
 const (
-	// startTimeout is how long a scale-down may wait for an agent while others wait for its place in the Brake. After it is withdrawn, it
-	// counts for five more minutes, so the next service gets the place within the hour.
+	// startTimeout is how long a scale-down may wait for an agent while others wait for its place in the Brake. A withdrawn scale-down
+	// keeps its place for five more minutes. 54 and 5 minutes are less than an hour, so the next service gets the place within the hour.
 	startTimeout = 54 * time.Minute
 	// rolloutTimeout is the same for a scale-down that has begun.
 	rolloutTimeout = 6 * time.Hour
@@ -42,11 +42,21 @@ var braked = recommender.Reason{
 // Brake limits how many services are scaled down within any hour, so that wrong usage data cannot shrink a whole fleet.
 //
 // The fleet and each tenant have a budget, which is a number of places: with a share of 5 %, 1,000 services have 50. A service needs a
-// place in all of its budgets before its scale-down is published. It keeps the place while its target is below its current size, because an
-// agent may apply that at any moment, and afterwards until state.ScaleDown.End. Other services wait in the order of their arrival.
+// place in all of its budgets before its scale-down is published. It goes through these steps:
 //
-// Services without an agent get only the places that no other service waits for. They still need one, because a program that polls, or an
-// agent that starts, may apply their targets.
+//  1. An evaluation decides on a scale-down, and asks for a place (Worker.brake, admit). If none is free, the scale-down is held back, and
+//     the service joins Brake.waiting.
+//  2. ReviewBrake gives free places to the waiting services in the order of their arrival (admitWaiting), and has them evaluated again.
+//  3. The scale-down is published. It is open while the target is below the current size. The service keeps its place for that time,
+//     because an agent may apply the target at any moment.
+//  4. Once the scale-down is over, the place is kept until state.ScaleDown.End, and then freed (count). That is an hour later if the
+//     service has shrunk, and five minutes later if the scale-down was withdrawn before it began.
+//
+// An open scale-down must not block others for ever. If it is refused or makes no progress (isStalled) while others wait, review revokes
+// its place. The next evaluation withdraws the scale-down, and the service stays in Brake.revoked for retryDelay before it may wait again.
+//
+// Services without an agent, called unserved, get only the places that no other service waits for. They still need one, because a program
+// that polls, or an agent that starts, may apply their targets.
 type Brake struct {
 	share float64 // of all services; 0 is no limit
 
@@ -124,7 +134,7 @@ func (w *Worker) ReviewBrake() {
 	w.Enqueue(queue.Periodic, changed...)
 }
 
-// brake holds a scale-down back unless the service has a place.
+// brake holds a scale-down back unless the service has a place. d.Brake does that: it takes the scale-down out of the target.
 func (w *Worker) brake(service string, p *recommender.Policy, d *recommender.Decision) {
 	switch {
 	case w.Brake.share == 0: // There is no limit.
@@ -233,6 +243,7 @@ func (b *Brake) restore(scaleDowns map[string]state.ScaleDown, waiting []string,
 			budgets.use(used, service)
 		}
 	}
+	// A service that has a place from above must not use it for a new scale-down, so mark it as revoked. The others join the queue.
 	for _, service := range slices.Concat(waiting, excess) {
 		if _, ok := b.places[service]; ok {
 			b.revoked[service] = now
@@ -304,8 +315,8 @@ func (b *Brake) review(scaleDowns map[string]state.ScaleDown, unserved map[strin
 // revokePlaces takes places from the scale-downs for which mustYield is true, the oldest first. It takes only as many as services are
 // waiting for in their budgets. Waiting services that are skipped do not count. b.mu must be held.
 //
-// It first counts the places that each budget lacks. Then it counts the places that were revoked earlier, and will become free anyway. It
-// revokes a further place only while one of that service's budgets lacks more than it expects.
+// A revoked place becomes free only later, so the places that were revoked earlier count too. For example, three services wait for a full
+// budget (wanted), and one place that was revoked earlier is about to become free (coming). Then two more places are revoked.
 func (b *Brake) revokePlaces(scaleDowns map[string]state.ScaleDown, mustYield func(string, state.ScaleDown) bool, skipped map[string]bool) (revoked []string) {
 	now := time.Now()
 	candidates := maps.Clone(scaleDowns)

@@ -19,13 +19,22 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// The recommender decides from a service's history and policy alone. This file holds its decisions back for causes that only the server
-// knows, such as a hold by a label or by the policy file, a policy that is uncertain, or two services that claim the same workload. The
-// methods named Enforce apply a new hold to recommendations that are already published, without waiting for their next evaluation.
+// A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. The recommender decides its
+// size from its history and policy alone. That decision has a recommended size, and a target, which an agent applies to the pods.
 //
-// A service is one container of a workload. It is named tenant/name, where the tenant is usually a namespace. A decision has a recommended
-// size, and a target, which an agent applies to the pods. To hold a change back is to take it out of the target, and to add a reason that
-// says why.
+// This file holds decisions back for causes that only the server knows. To hold a change back is to take it out of the target, and to add a
+// reason that says why. Decision.Hold and HoldUntil do that for all changes, and HoldScaleDown only for scale-downs. Each evaluation calls
+// these functions:
+//
+//   - hold stops all changes if the policy file or a label says so. It stops scale-downs after BlockScaleDowns, and if the server has
+//     refused a size that was reported for the service.
+//   - holdUncertain stops all changes but urgent raises if it is uncertain which policy the service has.
+//   - holdUnconfirmed stops all changes if ClickHouse may lack the service's newest size.
+//   - rescueFirst stops a scale-down that may be in the way of an urgent raise.
+//   - holdCollision stops all changes if two services claim one workload, or two workloads are reported as one service.
+//
+// A new hold must not wait for the next evaluation. So the methods named Enforce apply it to the recommendations that are already
+// published.
 
 // HoldUntilLabel is the label that freezes a service until a day, such as "2026-12-24".
 const HoldUntilLabel = "tidemark.dev/hold-until"
@@ -189,11 +198,12 @@ func (s subject) checkPolicy(policies *policy.Set) error {
 	return evaluation.CheckPolicy(policies, s.name, s.workload, s.labels)
 }
 
-// policyForPins returns the policy for a special case, and otherwise nil. The service has a pin, which is a size that a person has chosen,
-// and its policy is uncertain only because the annotations with its team's settings cannot be read.
+// policyForPins returns a policy under which a pin passes although the annotations of the workload cannot be read. A pin is a size that a
+// person has chosen. The result is nil unless a pin is in force, and those annotations are the only reason why the policy is uncertain.
 //
-// An uncertain policy normally holds all changes. But a team's settings never limit a pin, so they must not hold it back either. The
-// returned policy treats those settings as invalid, which lets the pin pass and holds all other scale-downs.
+// The annotations have the settings of the workload's team, and without them the policy is uncertain. That normally holds all changes. But
+// a team's settings never limit a pin, so they must not hold it back either. The returned policy treats those settings as invalid, which
+// lets the pin pass and holds all other scale-downs.
 func (s subject) policyForPins(policies *policy.Set, h *recommender.History) *recommender.Policy {
 	isInForce := func(pin recommender.Pin) bool {
 		return !pin.Start.After(h.Now) && (pin.End.IsZero() || pin.End.After(h.Now))

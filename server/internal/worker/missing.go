@@ -33,8 +33,13 @@ var rowsMissing = recommender.Reason{
 		"run `tidemark schema check` on each replica, restore a backup, or use `tidemark delete`",
 }
 
-// removeGone deletes services that are gone. If most of the fleet has vanished at once, it keeps them and only withdraws their pending
-// changes, because the agents that resize pods would take a deletion for the end of the service.
+// removeGone handles the services that an evaluation has found gone. There are three cases:
+//
+//   - The service has ended in an ordinary way, so hasVanished is false. It is deleted.
+//   - Its rows have vanished, but most of the fleet is still there. It is deleted too.
+//   - Its rows have vanished with those of most of the fleet (isFleetLost). It is kept, because the agents that resize pods would take a
+//     deletion for the end of the service. Its pending change is withdrawn, and it gets the reason RowsMissing. That reason keeps it in
+//     later evaluations too, for as long as its rows are missing.
 //
 // epoch is the state's logical clock from before the histories were read. It protects a service that has come back since. Services that
 // cannot be deleted are added to failures.
@@ -85,6 +90,7 @@ func hasVanished(latest *tidemarkv1.Recommendation, h *storage.History) bool {
 	// A service that has had no usage for forgetAfter, a week, is simply forgotten. But if its last recommendation saw data within six
 	// days, the tables should still have that usage.
 	hadUsage := time.Since(latest.GetDataTime().AsTime()) < forgetAfter-24*time.Hour || model.HasReason(latest, reason.RowsMissing)
+	// h.Changes has the sizes that the service has had.
 	return h == nil || len(h.Changes) == 0 || (h.Exists() && len(h.Usage) == 0 && hadUsage)
 }
 

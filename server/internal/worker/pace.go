@@ -40,7 +40,13 @@ type pacer struct {
 	routine, small, surges *gather.Tick  // rate limiters: Delay says how long to wait, and Ran records a use
 }
 
-// takeBatch returns the next batch, when it is full or due.
+// takeBatch returns the next batch. It polls the queue until one of these happens:
+//
+//   - A surge (a shortage of CPU) waits, and surges have been rare. It is taken at once, without waiting for routine requests.
+//   - The wait for routine requests is over (routineDelay), or a surge has waited for maxSurgeWait.
+//   - The queue is ready (IsReady): a full batch or an urgent request waits, or the queue is shut down.
+//
+// In the last two cases, surges and routine requests share the batch.
 func (w *Worker) takeBatch() map[string]*queue.Evaluation {
 	p, size := &w.pacer, w.batchSize()
 	p.once.Do(func() {

@@ -3,6 +3,21 @@
 // recommendation if it has changed. An agent then applies the recommendation's target size to the pods.
 //
 // Services are evaluated in the sweep, which covers all of them at regular intervals, and at once after a signal, such as an OOM kill.
+//
+// Services are evaluated in batches. Run takes a batch from the queue and passes it to evaluate, which calls tryBatch for these steps:
+//
+//  1. readForPolicies reads the histories.
+//  2. decide computes the size of each service, and brake holds a scale-down back if there have been too many within the hour.
+//  3. State.Put stores and publishes the recommendations.
+//  4. removeGone deletes the services that no longer exist.
+//
+// What happens after an error depends on its cause:
+//
+//   - ClickHouse is unavailable: RetryOutages repeats the batch until ClickHouse is back.
+//   - A recommendation was edited meanwhile, as for a new hold (state.ErrOutdated): evaluate repeats the batch at once.
+//   - The batch is too large for ClickHouse (overload): evaluateInParts splits it.
+//   - One service is at fault: isolate finds it, and the others go on. The queue retries that service a few times, and then showFailure
+//     withdraws its target.
 package worker
 
 import (
@@ -196,12 +211,14 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		w.brake(service, policy, &decision)
 		recommendation := toAPI(service, history, policy, &decision)
 		recommendation.Triggers, recommendation.LastChange = TriggersToAPI(evaluation.Triggers), w.lastChange(service, history)
+		// usage has the numbers that searches and reports show for the service. It is kept only in memory.
 		usage := summary.UsageOf(&history.History, history.Labels, decision.Replay.GrowthSoFar)
 		// CPU that is added only temporarily must not reduce the savings, so add it back. lasting is the request without it, or 0 if there
 		// is none. A DaemonSet that is split by node pool has its savings counted in the pools.
 		if lasting := decision.Lasting.Current.RequestMillis; lasting > 0 && !model.IsSplit(history.Labels) {
 			usage.Saved.CPUMillis += float64(history.Current.CPUMillis-lasting) * cmp.Or(recommendation.GetMeanReplicas(), float64(history.Current.Replicas))
 		}
+		// Record why unused resources cannot be freed, such as for a past OOM kill.
 		usage.Kept = savings.KeptBy(policy, &decision, savings.TotalsOf(recommendation))
 		usage.Rescued = w.raiseTime(service, history, policy, &decision) // for the alarm about too many scale-ups
 		w.wakeAfter(service, history.Now, decision.Expires)
@@ -212,7 +229,7 @@ func (w *Worker) tryBatch(ctx context.Context, batch map[string]*queue.Evaluatio
 		for _, service := range services {
 			part = append(part, answers[service])
 		}
-		// RescuesFirst postpones the secondary inserts of urgent scale-ups until these are published.
+		// Saving an urgent scale-up also writes rows to other tables. RescuesFirst writes those after Put, so that they do not delay it.
 		return clickhouse.RescuesFirst(ctx, func(ctx context.Context) error { return w.State.Put(ctx, part) })
 	})
 	if err != nil {
@@ -429,6 +446,7 @@ func (w *Worker) decide(service string, h *storage.History, overrides *override.
 	}
 	w.rescueFirst(service, p, &d)
 	w.holdCollision(service, h, &d)
+	// A DaemonSet may have one service for all its pods and one for each node pool. Only one of them may resize a pod.
 	w.holdSizedElsewhere(s, &d)
 	w.noteMissingAgent(s, &d)
 	observes := d.Modes.Memory == recommender.ModeObserveOnly || d.Modes.Memory == recommender.ModeOff

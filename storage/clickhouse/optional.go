@@ -10,12 +10,21 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Most tables are optional: if one is missing, or the user lacks the right to it, Tidemark still raises memory after an OOM kill. But the
-// table's rows might have forbidden a scale-down, so the scale-downs that depend on it are held back. This file records which tables cannot
-// be used, and notes that in the history of each service, which is the input from which its recommendation is computed.
+// This file keeps Tidemark working while an optional table is missing or forbidden (ErrSetup). Memory is then still raised after an OOM
+// kill. But the table's rows might have forbidden a scale-down, so the scale-downs that depend on the table are held back. For example,
+// without service_page_cache no memory is scaled down, while CPU still is.
 //
-// A failure is remembered in three places. db.failingTables holds back scale-downs of all services. h.unreadable does so only for the
-// histories h of one read. db.failedReads holds back nothing, and only makes CheckOptional examine the table.
+// A history is the input from which one service's recommendation is computed, and h has the histories of one read. The steps are:
+//
+//  1. A query fails, and its caller passes the error to tolerate or tolerateRead. These record the table, and return nil.
+//  2. holdForTables copies the recorded tables into the histories, where the recommender sees them.
+//  3. CheckOptional examines the recorded tables again. It reports those that are still unusable, and forgets the others.
+//
+// There are three records, which differ in what they hold back:
+//
+//   - db.failingTables, set by tolerate: scale-downs of all services, in all later reads. It serves for inserts, for example.
+//   - h.unreadable, set by tolerateRead: scale-downs of the services in this read. The next read tries the table again.
+//   - db.failedReads, also set by tolerateRead: nothing. It outlives h, so that CheckOptional knows which tables to examine.
 
 // tolerate takes the result of a query on an optional table. If the table is missing or forbidden (ErrSetup), it records that and returns
 // nil. The scale-downs that depend on the table are then held back for all services, until such a query succeeds or CheckOptional finds the
@@ -76,10 +85,10 @@ func (db *DB) insertOptional(ctx context.Context, table, columns string, rows []
 	return db.tolerate(table, db.insertRows(ctx, table, columns, rows))
 }
 
-// insertThroughViews runs an insert into a table from which materialized views fill other tables. ClickHouse refuses the insert if any of
-// those other tables is missing, so it is then repeated with a setting that skips their views. One of the views copies signals, such as OOM
-// kills, to recommendation_signals. The insert is not repeated while that table cannot be used, because it would succeed and the signals
-// would be lost.
+// insertThroughViews runs an insert into a table from which materialized views fill other tables. ClickHouse refuses the whole insert if
+// one of those other tables is missing. The insert is then repeated with a setting that skips the views of missing tables.
+//
+// It is not repeated while recommendation_signals is unusable. The insert would succeed, but its signals, such as OOM kills, would be lost.
 func (db *DB) insertThroughViews(ctx context.Context, insert func(context.Context) error) error {
 	err := insert(ctx)
 	if !errors.Is(err, ErrSetup) || db.checkTable(ctx, "recommendation_signals") != nil {

@@ -11,9 +11,12 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A person can export Tidemark's recommendations and commit them to Git. The new size then arrives as a change by the service's owner, and
-// no agent (the program that applies recommendations) may ever have been told to apply it. This file reads the scale-downs that were
-// recommended in the past, so that such a change is recognized as following a recommendation, and not taken for the owner's own choice.
+// This file helps to find out why a service's owner has lowered a request. A person can export Tidemark's recommendations and commit them
+// to Git. For example, Tidemark recommends 1 GiB instead of 2 GiB on Monday, and the owner commits 1 GiB on Wednesday. No agent (the
+// program that applies recommendations) was told to apply that size, so it would look like the owner's own choice.
+//
+// hasOwnersScaleDown selects the services for which that may be so. readRecommended reads the scale-downs that were recommended to them.
+// changeList.addCauses later compares those with the changes, and recognizes Wednesday's as following Monday's recommendation.
 
 // hasOwnersScaleDown reports whether the service's owner has lowered a request. l.changes are the sizes that the service has had, oldest
 // first. Those up to l.lastCached come from a cache and already have their causes, so only the later ones are examined.
@@ -45,6 +48,7 @@ func (db *DB) readRecommended(ctx context.Context, h *histories, lists []*change
 			toInt64(if(recommended_memory_bytes < current_memory_bytes, recommended_memory_bytes, 0)) AS bytes
 		FROM %s WHERE service IN names AND cpu + bytes > 0 GROUP BY service, cpu, bytes`, selectPosition(namesOf(lists)), db.table(table))
 	return db.tolerateRead(h, table, db.scan(ctx, sql, func() {
+		// A row can lower CPU, memory or both. Add one entry for each, with the cause that a change gets if it follows the entry.
 		for resource, cause := range []string{size.CPU: reason.NeedsLessCPU, size.Memory: reason.NeedsLessMemory} {
 			if request := recommended.Get(size.Resource(resource)); request > 0 {
 				targets := &lists[position].targets.ByResource[resource]

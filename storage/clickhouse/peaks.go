@@ -16,14 +16,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
-// The CPU usage of a ten-minute slot is a median, which hides short bursts. The table service_cpu_peaks has the highest CPU sample of each
-// slot, and whether a replica was starting in it. This file stores and reads that table, and reads the memory peaks from before the window
-// of usage, which is the last 8 days (recommender.Window). Only some services need these, so the functions named needs... decide for whom
-// they are read.
+// Usage is stored in slots of ten minutes, and a recommendation is computed from the last 8 days of them (the window, recommender.Window).
+// A slot's CPU usage is a median. That hides short bursts, such as when a replica starts. So the table service_cpu_peaks has the highest
+// CPU sample of each slot, and whether a replica was starting, which means that it was in its first half hour.
 //
-// The results go into the history of each service, from which its recommendation is computed. A start is the first half hour of a replica,
-// in which it may need much more CPU than later. A pin or a minimum is a size that a person has set for a time. A person can also declare
-// the input of a period wrong (discard it).
+// Only some services need that table. There are three reads of it, each with a function that selects the services, and each fills another
+// part of a service's history (the input of its recommendation):
+//
+//   - readCPUPeaks, if needsCPUPeaks: the peak of every slot in the window, into History.Usage.
+//   - readOlderStart, if needsOlderStart: the peaks of the last start before the window, into History.OlderStart. A service whose pods
+//     started three weeks ago has no start in the window, but its CPU limit still has to allow for the next one.
+//   - readStarts, if needsStarts: only the times of starts, for the last 90 days, into History.Starts.
+//
+// MemoryPeaks is separate from these. It reads each day's highest memory usage from service_usage, for the time before the window.
 
 func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.Slot) error {
 	var rows [][]any
@@ -73,8 +78,8 @@ func needsCPUPeaks(h *model.History) bool {
 // which could throttle the next start, and in the case of hasMemoryOverride.
 func needsOlderStart(h *model.History) bool { return hasCPULimit(h) || hasMemoryOverride(h) }
 
-// hasMemoryOverride reports whether a pin or a minimum has caused the last change of memory. How that change is reverted depends on whether
-// a replica has started since.
+// hasMemoryOverride reports whether the last known cause of a change of memory is an override: a size or a minimum that a person has set
+// for a time. How that change is reverted depends on whether a replica has started since.
 func hasMemoryOverride(h *model.History) bool {
 	for _, change := range slices.Backward(h.Changes) {
 		if change.MemoryCause != "" {
@@ -84,9 +89,11 @@ func hasMemoryOverride(h *model.History) bool {
 	return false
 }
 
-// needsStarts reports whether the recommender needs to know when replicas have started. That is so if a pin or a minimum has set the
-// service's memory, or if the service has had both a scale-down of memory and a sign of too little memory: a signal such as an OOM kill, a
-// crash, or thrashing of the page cache.
+// needsStarts reports whether the recommender needs to know when replicas have started. It does in two cases:
+//
+//   - An override has set the service's memory.
+//   - The service's memory has been scaled down, and the service has also shown a sign of too little memory. Such signs are an OOM kill or
+//     another signal, a crash, and thrashing of the page cache.
 func needsStarts(h *model.History) bool {
 	if hasMemoryOverride(h) {
 		return true
@@ -100,8 +107,9 @@ func needsStarts(h *model.History) bool {
 	})
 }
 
-// slotInPeriod is the SQL that tests whether a row's slot overlaps a discarded period. d.1 and d.2 are the start and the end of that period
-// in Unix milliseconds, as discards.condition defines them.
+// slotInPeriod is the SQL that tests whether a row's slot overlaps a discarded period, which is one whose input a person has declared
+// wrong. discards.condition applies the test to each such period of the row's service. It defines d.1 and d.2 as the period's start and end
+// in Unix milliseconds.
 var slotInPeriod = fmt.Sprintf("1000 * toInt64(slot) BETWEEN d.1 - %d AND d.2", recommender.SlotLength.Milliseconds()-1)
 
 // readOlderStart reads the CPU peaks of the last slots before the window of usage in which a replica was starting. Few rows are of starts,

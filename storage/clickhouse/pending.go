@@ -13,11 +13,21 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// This file finds out which migrations have to run, so that an upgrade with nothing to migrate changes nothing.
+// This file finds the first migration that has to run, so that an upgrade with nothing to migrate changes nothing. Migrations are numbered
+// from 1. All of them from the first pending one to the last are run, and it is safe to repeat one.
 //
-// Migrations are numbered from 1, and each may run any number of times. Besides those above the stored version, completed ones are repeated
-// if a table or view is missing or outdated. Schema is what the user asks for, and storedSchema is what exists. With shards, the rows are
-// in schema.localDatabase(), and schema.Database has Distributed tables that forward to the shards.
+// storedSchema.firstPending answers for one server. It takes the lowest of these:
+//
+//   - The migration after the stored version. This is the normal case.
+//   - The migration from which an interrupted run has to be repeated (interruptedFrom).
+//   - Migration 2, if the view of signals is missing or has fallen back to its first definition (hasRevertedSignals).
+//   - The first migration that creates a table or view that is missing now.
+//
+// For example, the stored version is 20, and somebody has dropped a table that migration 12 creates. The answer is then 12 instead of 21.
+// DB.firstPending takes the lowest answer of all servers in a cluster.
+//
+// Schema is what the user asks for, and storedSchema is what exists. With shards, the rows are in schema.localDatabase(), and
+// schema.Database has Distributed tables that forward to the shards.
 
 // skipUnavailable makes the queries of a context leave out the servers that are down, and read those that are behind.
 func skipUnavailable(ctx context.Context) context.Context {
@@ -125,9 +135,11 @@ func (s storedSchema) interruptedFrom() (version int, ok bool) {
 		version, _ = strconv.Atoi(match[1]) // Only digits match.
 		return version, true
 	}
-	// A run can also be interrupted without leaving the comment, as when somebody runs the output of `schema print`. The views show that:
-	// migrations 8 and 14 write definitions that migration 20 replaces, so those definitions must be gone from version 20 on. The texts
-	// below tell the old definitions from the new ones. If an old one is found, repeat from migration 8.
+	// A run can also be interrupted without leaving the comment, as when somebody runs the output of `schema print`. Two views show that.
+	// Migrations 8 and 14 define them, and migration 20 replaces those definitions. So if the stored version is 20 or more and a view has
+	// its old definition, a repeated run has stopped before migration 20. It is then repeated from migration 8.
+	//
+	// The old service_usage_late_view lacks the interval of 11 minutes, and the old service_usage_view has a UNION ALL.
 	if s.version < 20 || s.version > len(migrations) {
 		return 0, false
 	}

@@ -11,9 +11,15 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model"
 )
 
-// Other programs may write to the tables, so Tidemark's server and its source of signals (the component that watches for events such as OOM
-// kills) look for new rows every few seconds. To keep that cheap, one shared query on system.tables reads the number of rows and bytes of
-// every table. A loop runs its own query only when those numbers have changed for its tables.
+// Other programs may write to the tables, so several loops in Tidemark look for new rows every few seconds. A Poll lets such a loop skip
+// its query while nothing has changed. The loop calls IsDue in each round, and that works in three steps:
+//
+//  1. readTableStates gets the numbers of rows and bytes of all tables from system.tables. The polls share one such reading for a short
+//     time (Poll.maxAge).
+//  2. versionOf makes a text of the numbers for the loop's tables, such as "3 1200/48000". The 3 is the epoch, which rises after an outage
+//     or a restart of ClickHouse, so that every version changes then.
+//  3. IsDue returns true if that version is unknown, or differs from the one at the loop's last read. It also returns true if that read was
+//     Subject.maxInterval ago or more.
 
 // Subject is the set of tables that a Poll watches.
 type Subject struct {
@@ -42,8 +48,9 @@ var (
 	subjectSignals = Subject{tables: []string{"recommendation_signals"}, maxInterval: 5 * time.Minute}
 )
 
-// tableStatesLifetime is how long the polls of a server share one reading of system.tables. It is a little longer than the default interval
-// of the source of signals. A server in the same process can therefore use that source's readings, and adds no query.
+// tableStatesLifetime is how long the polls of a server share one reading of system.tables. The component that watches for signals, such as
+// OOM kills, takes a new reading in each round (RecentSignals). Its default interval is a little shorter than this lifetime. So a server in
+// the same process always finds a recent reading, and adds no query.
 const tableStatesLifetime = 2500 * time.Millisecond
 
 // Poll tells a loop whether to read its subject again. It is not safe for concurrent use. A nil Poll is always due.

@@ -16,12 +16,19 @@ import (
 )
 
 // This file stores recommendations. The table service_recommendations has the latest one of each service, both in columns and as an encoded
-// protobuf message, which is called its record. Three side tables repeat parts of it: the limits, the groups (further replicas beside the
-// service, with a size of their own), and the cause of each change. Materialized views keep the earlier recommendations; see revisions.go.
+// protobuf message (the record). Materialized views copy each row to service_recommendation_history, which keeps the earlier ones. A
+// recommendation is identified by its revision, which is its time in Unix microseconds. It has four sizes:
 //
-// A recommendation has a revision, which is its time in Unix microseconds, and four sizes: the current one, what the service needs, what is
-// recommended under its policy, and the target, which is what an agent is to apply now. A model.Change is a recommendation to store. Its
-// OnlyReport says that the revision is stored already, and only the agent's report on it is new.
+//   - current is what the service has.
+//   - need is what it needs.
+//   - recommended is what it should have under its policy.
+//   - target is what an agent (the program that resizes workloads) is to apply now.
+//
+// Three optional side tables repeat parts of the record: the limits, the groups (further replicas beside the service, with a size of their
+// own), and the cause of each change (adjustmentsTable).
+//
+// A model.Change is a recommendation to store. If its OnlyReport is set, the revision is stored already, and only the agent's report on it
+// is new. Its limits and groups are then not stored again.
 
 // Recommendations calls yield with the latest record of each service, deletions of the last day included.
 func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) error {
@@ -38,8 +45,11 @@ func (db *DB) Recommendations(ctx context.Context, yield func(model.Record)) err
 }
 
 // LoweredSince returns the services that were told to scale down CPU, memory or replicas since the given time, each with the time of the
-// first such recommendation. Some frequent changes do not count: those of a CPU request that follows the load (reason.FollowsLoad), taking
-// back CPU that was added only for a surge of load, and a small change of a memory request that follows the usage (reason.Routine).
+// first such recommendation. Three frequent kinds of change do not count:
+//
+//   - A change of a CPU request that follows the load (reason.FollowsLoad).
+//   - Taking back temporary CPU, which was added only for a surge of load.
+//   - A small change of a memory request that follows the usage (reason.Routine).
 func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]time.Time, error) {
 	lowered := map[string]time.Time{}
 	var (
@@ -54,14 +64,16 @@ func (db *DB) LoweredSince(ctx context.Context, since time.Time) (map[string]tim
 			GROUP BY service`, db.table("service_recommendation_history"), since.Unix(), since.UnixMicro(), stateDeleted, reason.FollowsLoad, isTemporary, reason.Routine)
 		return db.scan(ctx, sql, func() { lowered[service] = time.UnixMicro(first) }, &service, &first)
 	}
-	// The lasting request is the request without the temporary CPU. If that does not fall, the change is no real scale-down.
+	// The lasting request is the request without the temporary CPU. For example, a service with 1 core gets 3 during a surge, and then 1
+	// again. Its lasting request was 1 core all the time, so that is no real scale-down.
 	err := read(fmt.Sprintf(`(service, revision) IN (SELECT service, revision FROM %s
 		WHERE resource = 'cpu' AND %s AND is_temporary AND lasting_target_request >= lasting_current_request)`, db.table(adjustmentsTable), writtenSince(since)))
 	if errors.Is(err, ErrSetup) { // The side table may be missing or forbidden. Then count those changes too.
 		err = read("false")
 	}
-	// The table of past recommendations is optional. If only that one is unusable, tolerate holds back scale-downs and returns nil. If a
-	// required table such as recommendation_signals is unusable too, the database as a whole is not set up, which is an error.
+	// If the query has failed, find out whether more than the optional table of past recommendations is unusable. recommendation_signals
+	// serves as the test, because it is required: without it, the database as a whole is not set up, which is an error. If only the
+	// optional table is missing or forbidden, tolerate holds back scale-downs and returns nil.
 	if err != nil && db.checkTable(ctx, "recommendation_signals") != nil {
 		return nil, err
 	}

@@ -15,10 +15,20 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// This file chooses the ClickHouse server to connect to, and switches to another if it fails. There may be several addresses, and several
-// servers behind a load balancer at one address.
+// This file chooses the ClickHouse server to connect to, and switches to another if it fails. Here a replica is such a server, and not a
+// pod. All connections go to one of them, the current replica (db.replica). There may be several addresses, and a load balancer at one
+// address may lead to several servers, which are told apart by the name in their handshake.
 //
-// In this file a replica is one of those ClickHouse servers, and not a pod of a workload.
+// connect opens each new connection:
+//
+//  1. reconnect dials the current replica's address until that same server answers. Normally the first attempt succeeds, and that is all.
+//  2. Otherwise, or if the replica has been left, the addresses are tried in turn. With the addresses A, B and C, a failure of B leads to C
+//     and then A.
+//  3. adoptReplica makes the first server that answers the current replica. Unless there was none before, it returns errNewReplica, so that
+//     the query starts again for the new server.
+//
+// To leave a replica is to cancel its context. That closes all its connections, and makes the next connect skip step 1. A replica is left
+// when another is adopted, and in the cases of leaveIfUnreachable and isBrokenServer.
 
 const (
 	// balancerAttempts is how many connections in a row a load balancer may hand to other servers before the current one counts as gone.

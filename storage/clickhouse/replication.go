@@ -9,11 +9,21 @@ import (
 )
 
 // This file adds a new ClickHouse server to existing replicated tables, and checks the replicas. The replicas of a table find each other by
-// the table's path in ClickHouse Keeper, which by default contains its UUID. Each CREATE makes a new UUID, so the migrations alone would
-// give a new server empty tables that replicate with no other server.
+// the table's path in ClickHouse Keeper, which by default contains the table's UUID. Each CREATE makes a new UUID, so the migrations alone
+// would give a new server empty tables that replicate with no other server.
 //
-// Schema is what the user asks for, and storedSchema is what exists. Schema.localDatabase is the database with the rows. A database with
-// the engine Replicated (replicatedDatabase) needs no help, because ClickHouse sets up its new replicas by itself.
+// For example, the servers A and B have the tables, and C is added to their cluster:
+//
+//  1. inspectCluster finds the tables on A and B, even if Tidemark is connected to C.
+//  2. joinReplicas sees that each table is on 2 of 3 servers. It runs CREATE TABLE IF NOT EXISTS with the existing UUID on the whole
+//     cluster, which affects only C. C then fetches the rows from A and B.
+//
+// checkReplicas reports a cluster in which that has not happened, as when Keeper knows 2 replicas but there are 3 servers.
+//
+// A replicated table is not the same as a database with the engine Replicated (replicatedDatabase). Such a database needs neither step,
+// because ClickHouse sets up its new replicas by itself. checkReplicatedDatabase checks that Tidemark can use it.
+//
+// Schema is what the user asks for, and storedSchema is what exists. Schema.localDatabase is the database with the rows.
 
 // inspectCluster returns the tables that exist on any server of the cluster, because the connected server may be new and empty. If the
 // other servers cannot be asked, it returns the tables of the connected one, and fails only if that has none.

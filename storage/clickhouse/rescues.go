@@ -15,14 +15,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+// A rescue is an urgent raise of memory, such as after an OOM kill. This file gets a rescue to the agents, which apply it, sooner.
+//
 // A recommendation is stored as one row with the encoded message (its record). Its limits and causes are also stored in side tables, and
-// usually these side rows are written first. A rescue, which is an urgent raise of memory such as after an OOM kill, should not wait for
-// them, and agents, which apply recommendations, need only the record. So the side rows of a rescue are written after it has been
-// published.
+// usually these side rows are written first. Agents need only the record, so for a rescue the order is reversed:
+//
+//  1. RescuesFirst puts an empty deferral into the context, and calls the function that saves and publishes.
+//  2. That function reaches SaveRecommendations, which calls deferSideRows. It keeps the rescue in db.deferred, and notes the service in
+//     the deferral. Only the record is written.
+//  3. When the function has returned, RescuesFirst calls saveDeferredRows. It writes the side rows, and removes the rescue from
+//     db.deferred.
 //
 // The side rows must not get lost. Without its stored cause, the raise would later look like a person's, which lifts the cap on further
-// raises. So the next evaluation of the service stores any missing rows before it reads the service's history, and a starting server adds
-// the rows that the previous one did not write.
+// raises. If step 3 fails, the rescue stays in db.deferred, and the next read of the service's history calls saveDeferredRows first. If the
+// server stops before step 3, the next server fills db.deferred again with CompleteRescues.
 
 // deferredRows holds the rescues whose side rows are not stored yet, by service.
 type deferredRows struct {
@@ -121,8 +127,8 @@ func (db *DB) CompleteRescues(ctx context.Context, loaded []*tidemarkv1.Recommen
 		lacksLimits := r.GetTargetLimits() != nil && !limits[r.GetRevision()]
 		if lacksLimits || !causes[r.GetRevision()] {
 			// A side row also records that an earlier target (a size that an agent was told to apply) no longer applies. The record does
-			// not say for which resources that was so. So end the targets of CPU, memory and replicas alike: ending a target that was
-			// already over does no harm.
+			// not say for which resources that was so. EndsTargets is therefore set for all three: CPU, memory and replicas. Ending a
+			// target that was already over does no harm.
 			db.deferred.rescues[r.GetService()] = model.Change{Recommendation: r, EndsTargets: [3]bool{true, true, true}}
 		}
 	}

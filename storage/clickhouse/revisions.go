@@ -107,13 +107,20 @@ func (r *Revision) ToAPI() *tidemarkv1.Recommendation {
 // in force at start. A revision is repeated for each report of an agent about it. If there are too many, the oldest are left out, and cut
 // is true.
 //
-// It goes back in up to three steps, and stops when it has found the recommendation in force at start. First it reads the records from a
-// day before start on, then the newest record before those, and then service_recommendation_history. The later steps are slower: each day
-// is a partition of its own, and the newest partition of service_recommendation_history has many parts.
+// It goes back in up to three steps, and stops when it has found the recommendation in force at start:
+//
+//  1. The records that were written from a day before start on.
+//  2. The newest record before those, for a service whose recommendation has not changed for longer. It is skipped if step 1 was cut.
+//  3. The still older rows of service_recommendation_history, which have only the sizes and the reason codes.
+//
+// The later steps are slower: each day is a partition of its own, and the newest partition of service_recommendation_history has many parts
+// (the files that a query has to open).
 func (db *DB) Revisions(ctx context.Context, service string, start, end time.Time) (found []*tidemarkv1.Recommendation, cut bool, err error) {
 	next := end.UnixMicro()   // the highest revision that the next step has to read
 	complete := false         // whether found reaches back to start
 	counts := map[int64]int{} // the number of records of each revision
+	// add takes the results of all steps, which arrive newest first. It moves next below each, so that a step continues where the one
+	// before has ended.
 	add := func(r *tidemarkv1.Recommendation) {
 		found, next = append(found, r), r.GetRevision()-1
 		counts[r.GetRevision()]++

@@ -11,12 +11,22 @@ import (
 )
 
 // This file stores the sizes of services and reads the current ones. Each size is a row of service_allocations, which has the requests and
-// replicas. Optional details, such as the limits and the workload, are in service_allocation_details. A row has three times: arrived_at is
-// when ClickHouse has stored the row. updated_at is when the size took effect, according to the writer. since equals updated_at, unless
-// that is before 2000 or in the future, in which case it is the time of arrival. The row with the latest since is the current size.
+// replicas. Optional details, such as the limits and the workload, are in service_allocation_details. A row has three times:
 //
-// If ClickHouse's clock was ahead for a while, the rows from then are dated in the future and would hide every later size. supersedeFuture
-// repairs that: it inserts a copy of the later size that is dated after them.
+//   - arrived_at is when ClickHouse has stored the row.
+//   - updated_at is when the size took effect, according to the writer.
+//   - since is updated_at, or arrived_at if updated_at is before 2000 or in the future. The row with the latest since is the newest size.
+//
+// The Go parameters named since are not that column. They are the position of a caller that polls, and select the rows stored after it.
+//
+// The newest sizes are read in two ways, both of which end in readNewest, which runs the query and adds the details:
+//
+//   - newestSizes, with the SQL of newestRows, looks up the newest row of selected services.
+//   - allNewestSizes, with the SQL of allNewestRows, reads all services from a projection (aggregates that ClickHouse keeps with the
+//     table).
+//
+// If ClickHouse's clock was ahead for a while, the rows from then are dated in the future. A row dated 15:00 would hide a size that is
+// written at the real 12:00. supersedeFuture repairs that: it inserts a copy of the hidden size that is dated after 15:00.
 
 // maxMessageBytes limits free texts that are read from the tables, such as the message of an external recommender.
 const maxMessageBytes = 300
@@ -122,8 +132,11 @@ func (db *DB) allNewestSizes(ctx context.Context) ([]model.Service, error) {
 // newestSizes returns the newest size of each service that matches an SQL condition, if that size was stored after since. hasFuture says
 // whether any of them is dated in the future. A limit of 0 means no limit.
 func (db *DB) newestSizes(ctx context.Context, where string, since time.Time, limit int) (services []model.Service, hasFuture bool, err error) {
-	// These are pieces of SQL. page ends the outer query. Without since, every selected service is returned, so the subquery can stop at
-	// the limit too.
+	// These variables are pieces of SQL. The subquery picks services by where and having. The outer query then keeps the newest rows that
+	// meet isNew, and page cuts them to the limit.
+	//
+	// Without since, the outer query drops nothing, so the subquery can stop at the limit too. With since, the subquery picks the services
+	// with any new row. That row may be dated in the past, so isNew checks that the service's newest row is new as well.
 	having, isNew, page := hasValidName, "true", ""
 	if limit > 0 {
 		page = fmt.Sprint(" ORDER BY service LIMIT ", limit)

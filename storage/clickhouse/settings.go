@@ -10,10 +10,13 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// A setting says how much memory the program in a container (its engine) is configured to use, such as a JVM's heap or PostgreSQL's shared
-// buffers. A source, which is a program that sends measurements to Tidemark, learns it from the running engine (from_engine) or from the
-// pod's spec, and reports it repeatedly. A row has two times: since is when the setting took effect, and reported_at is when it was last
-// reported.
+// This file stores and reads settings. A setting says how much memory the program in a container (its engine) is configured to use, such as
+// a JVM's heap or PostgreSQL's shared buffers. Tidemark's sources of measurements report it repeatedly. They learn it from the running
+// engine or from the pod's spec, and the column from_engine keeps these two kinds apart.
+//
+// A row has two times: since (Setting.Time) is when the setting took effect, and reported_at is when it was last reported. Within each
+// kind, the row with the latest since is the setting in force. Of several rows with the same since, the one with the latest reported_at
+// replaces the others.
 
 // maxSettings is how many of a service's newest settings are read. It applies separately to those from the engine and from the spec.
 const maxSettings = 100
@@ -39,12 +42,13 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 			})
 		}
 		add(s.Time, now)
-		// Rows from a clock that was ahead would hide a setting that is in force now. Replace each of them with this setting, by writing
-		// a row with the same key and a later reported_at.
+		// future has the stored rows that a clock that was ahead has dated in the future. They would hide s. For example, it is 12:00, s
+		// has been in force since 11:00, and a stored row has the since 15:00. A reader would take that row for the newest setting. So it
+		// is overwritten: s is written once more, with the since 15:00 and a later reported_at than that row has.
 		for i := range future[s.Service] {
 			row := &future[s.Service][i]
-			// row.present is the since of the newest setting that is not in the future. s is in force if it is of the same kind as the row,
-			// has begun, and is not older than that.
+			// Only the setting that is in force now may overwrite a row. row.present is the latest since that is not in the future, among
+			// the service's settings of the row's kind. s is in force if it is of that kind, has begun, and is not older than row.present.
 			isInForce := row.fromEngine == s.FromEngine && !s.Time.After(now) && s.Time.UnixMilli() >= row.present.UnixMilli()
 			// The row hides s if it begins in the future, or if it has the key of s and only its reported_at is in the future.
 			if isInForce && (row.since.After(now) || row.since.UnixMilli() == s.Time.UnixMilli()) {
@@ -62,9 +66,13 @@ func (db *DB) SaveSettings(ctx context.Context, settings []model.Setting) error 
 
 // readSettings reads the newest report of each setting that is not discarded. names is the list of services in SQL.
 //
-// With a discard, a person declares the input of a period wrong. A discard covers the reports that were made in its period, whatever their
-// since is. It also covers the reports whose since is in the period, but only those made before the discard. A correct setting keeps its
-// since for as long as it is in force, so it counts again when a source repeats it.
+// With a discard, a person declares the input of a period wrong. It covers two groups of reports:
+//
+//   - Those that were made in the period, whatever their since is.
+//   - Those whose since is in the period, if they were made before the person created the discard.
+//
+// For example, at 14:00 a person discards 10:00 to 11:00. A setting with the since 10:30 that was reported at 13:00 is left out. If it is
+// correct, a source reports it again at 14:05 with the same since, and then it counts again.
 func (db *DB) readSettings(ctx context.Context, h *histories, names string) error {
 	// discarded is that rule in SQL, where d.3 is the time at which the discard was made. AllButUsage selects the discards that cover
 	// settings.

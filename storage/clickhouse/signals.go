@@ -15,11 +15,18 @@ import (
 
 // This file reads the signals of services into their histories, from which recommendations are computed. Signals are OOM kills, requests
 // that a program has refused for lack of memory (refusals), and memory usage near the limit. Each names the memory limit at which it
-// happened. A service can have hundreds of thousands in the 90 days that are read (signalWindow), so they are thinned out while they are
-// read, and those older than about nine days are cached in a condensed form, which keeps only the ones that still affect a decision.
+// happened. A service can have hundreds of thousands in the 90 days that are read (signalWindow). They are reduced in two ways:
+//
+//  1. Thinning, on every read (readSignals). serviceSignals.add sorts the rows into buckets, one for each metric and minute, or for each
+//     ten minutes if they are older than a day. serviceSignals.addTo turns each bucket into a few signals. For example, 40 OOM kills at a
+//     limit of 1 GiB in one bucket become two at most, the first and the latest.
+//  2. Caching (readAllSignals). Signals are old if they are before signalsCutoff, about nine days ago. If a service has many old ones,
+//     takeOldSignals condenses them to those that still affect a decision. Later reads take them from the cache, and query only the rows
+//     after the cutoff.
 //
 // Incidents, such as crashes, are in another table but are cached together with the signals. The table of signals also has rows for a
-// shortage of CPU, which is called a surge. A discard is a period whose signals a person has declared wrong.
+// shortage of CPU (a surge), of which only the time of arrival is used here. A discard is a period whose signals a person has declared
+// wrong.
 
 // maxLimitsPerBucket is how many different memory limits a signalBucket keeps. The highest are kept.
 const maxLimitsPerBucket = 8
@@ -54,6 +61,8 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 		}
 	}
 	var reads errgroup.Group
+	// readSome starts the queries on one table. Services without a valid cache entry are read for the whole signalWindow, in several parts.
+	// The others are read from the cutoff on, in one query.
 	readSome := func(read func(context.Context, *histories, []string, time.Time) error, services []string) {
 		services = validNames(services)
 		uncached := slices.DeleteFunc(slices.Clone(services), func(service string) bool { return cached[service] != nil })
@@ -77,8 +86,8 @@ func (db *DB) readAllSignals(ctx context.Context, h *histories, present *presenc
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// A service that was read completely gets its old rows replaced by their condensed form, so that its history is the same as it will be
-	// with the cache.
+	// All services with an entry now get their old signals from it. A service that was read completely and has many old rows first gets a
+	// new entry, which takes those rows out of its history. So its history is the same now as in later reads with the cache.
 	for service, rows := range present.oldRows {
 		if cached[service] == nil && rows >= minSignalsToCache {
 			cached[service] = takeOldSignals(h.history([]byte(service)), cutoff)
@@ -146,8 +155,9 @@ func (s *condensedSignals) addTo(h *model.History) {
 // one signal of each kind for each minute of the last day, and for each ten-minute slot before that. OOM kills and signals near the limit
 // are kept separately for each memory limit.
 //
-// The table also has discarded signals, and rows that only announce an incident. Their time of arrival is recorded all the same. The
-// component that watches this table asks for evaluations until one has seen the newest row, and would otherwise never stop.
+// Some rows become no signal: discarded ones, and those that only announce an incident. Their time of arrival is recorded all the same.
+// Another component watches this table, and asks for evaluations of a service until one of them has seen its newest row. That component
+// would otherwise never stop asking.
 func (db *DB) readSignals(ctx context.Context, h *histories, services []string, from time.Time) error {
 	dayAgo := h.now.Add(-24 * time.Hour)
 	q := momentQuery{
@@ -263,9 +273,12 @@ func (s *serviceSignals) addTo(h *histories, history *model.History) {
 	}
 }
 
-// appendSignal appends the latest of a bucket's signals at one limit. It also appends the first of them, unless the list has a signal at
-// that limit in the hour before. The first matters because it may have caused a raise before the latest. Without that signal, the raise
-// would look like a person's. Tidemark caps its raises relative to the last size that a person has set, so the cap would rise too.
+// appendSignal appends the latest of a bucket's signals at one limit. It also appends the first of them, unless the list already has a
+// signal at that limit from the hour before.
+//
+// The first matters because it may have caused a raise. For example, a replica is killed at 10:01, Tidemark raises the memory at 10:02, and
+// a replica that still has the old limit is killed at 10:08. With only the kill at 10:08, the raise would have no cause, and would look
+// like a person's. Tidemark caps its raises relative to the last size that a person has set, so the cap would rise too.
 func appendSignal(signals []recommender.Signal, latest recommender.Signal, firstTime time.Time) []recommender.Signal {
 	continues := slices.ContainsFunc(signals[max(0, len(signals)-maxLimitsPerBucket):], func(earlier recommender.Signal) bool {
 		return earlier.MemoryBytes == latest.MemoryBytes && earlier.Time.Before(firstTime) && firstTime.Sub(earlier.Time) < time.Hour

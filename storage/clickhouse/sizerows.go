@@ -16,11 +16,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the queries that read the past sizes of services from service_allocations (requests and replicas) and
-// service_allocation_details (limits and more). Their rows are called allocations and details.
+// This file has the queries that read the past sizes of services. A size is a row of service_allocations (an allocation: requests and
+// replicas), and may have a row in service_allocation_details (its details: limits and more). A read has two steps:
 //
-// Both tables keep their rows for ever, so a query must not scan all rows of a service. Each table has a projection "weeks", in which
-// ClickHouse keeps aggregates for each service and week. Questions about all rows are written so that this projection answers them.
+//  1. readSizeSummaries gets each service's number of rows, newest time and checksum. From these the caller builds a sizeQuery.
+//  2. readSizeRows runs that query on the allocations and then on the details. sizeSQL writes the SQL for both tables.
+//
+// Two things keep this cheap. First, both tables keep their rows for ever, so a query must not scan all rows of a service. Questions about
+// all rows are answered by the projection "weeks", in which ClickHouse keeps aggregates for each service and week. Second, the texts of a
+// row, such as its labels and the name of its workload, are returned only for each service's newest size.
 //
 // An allocation has three times. since is when the size took effect, and orders the rows. updated_at is the same time as the writer has
 // given it, and links the row to its details. arrived_at is when ClickHouse has stored the row.
@@ -81,16 +85,17 @@ func (db *DB) readSizeSummaries(ctx context.Context, services []string, begin ti
 type sizeQuery struct {
 	services []sizeSummary
 	from     time.Time // zero for all rows
-	// withEarlier adds the few rows before from that still matter: the service's first row, the last one, which was in force at from, and
-	// the last details of a size that the owner (and not Tidemark) has set. The projection knows only whole weeks, so from is then rounded
+	// withEarlier adds the few rows before from that still matter: the service's first row, the row that was in force at from, and the last
+	// details of a size that the service's owner (and not Tidemark) has set. The projection knows only whole weeks, so from is then rounded
 	// down to a Monday.
 	withEarlier bool
 	limit       int // on the rows of all services together, in no order; 0 for no limit
-	// textsFrom makes the query cheaper. It is a time of arrival in Unix milliseconds, or 0. Rows that have arrived before it are read
-	// without their texts, such as the labels and the name of the workload. ClickHouse decompresses the texts of a thousand rows to get at
-	// one, unless it can skip a whole part of the table as too old. It can do that only by the time of arrival. For the same reason, such a
-	// query leaves out the rows that have arrived more than a day (maxTimeAhead) before from. Only a wrong clock can date those at from or
-	// later.
+	// textsFrom, if not 0, is a time of arrival in Unix milliseconds. The texts of rows that have arrived before it are not read at all.
+	// Without it, ClickHouse decompresses the texts of a thousand rows to get at one. It avoids that only if it can skip a whole part of
+	// the table as too old, and it can tell that only by the time of arrival.
+	//
+	// To skip more parts, such a query also leaves out the rows that have arrived more than a day (maxTimeAhead) before from. Only a wrong
+	// clock can have given such a row a since at from or later.
 	textsFrom int64
 }
 
@@ -123,7 +128,11 @@ var (
 //   - rows selects all rows of the services, with texts only for the newest.
 //   - rest restricts their time and number.
 //
-// With q.withEarlier or q.textsFrom, two such SELECTs are combined.
+// The query has one of three forms:
+//
+//   - With q.withEarlier: the rows from the Monday of q.from on, and in a second SELECT the few earlier rows, whose times picks finds.
+//   - With q.textsFrom: the rows from q.from on, in two SELECTs. The one for the rows that arrived before q.textsFrom reads no texts.
+//   - Otherwise: the rows from q.from on, or all rows, in one SELECT.
 func (db *DB) sizeSQL(q sizeQuery, t sizeTable) string {
 	newest := make([]string, len(q.services))
 	for i, summary := range q.services {

@@ -16,17 +16,22 @@ import (
 
 // This file reads the past sizes of services, and turns them into the Changes of their histories, from which recommendations are computed.
 // A size is stored as an allocation (requests and replicas) with optional details (limits, workload, and whether the service's owner has
-// set it). The rows do not say why Tidemark has changed a size. That cause is found by matching each change with the past targets, which
-// are the sizes that Tidemark has told an agent to apply.
+// set it). Each service goes through four steps, in a changeList:
 //
-// Sizes are read for the signalWindow, which is the 90 days in which an OOM kill affects recommendations. Those before the service's
-// sizesCutoff, nine to ten days ago, are called old. They are thinned out and cached in db.condensedSizes for a day (condensedLifetime). A
-// sizeSummary has the number of a service's rows, their checksum and the newest time, and decides what to read. There are three ways to
-// read a service:
+//  1. Its rows are read for the signalWindow, which is the 90 days in which an OOM kill affects recommendations.
+//  2. changeList.add turns the rows into changes. A row that repeats the size before it is no change.
+//  3. completeSizes finds the cause of each change, which the rows lack. It matches the changes with the past targets, which are the sizes
+//     that Tidemark has told an agent to apply.
+//  4. changeList.addTo puts the changes into the history.
 //
-//   - readFewSizes reads a single service with few rows, in as few queries as possible.
-//   - readRecentSizes reads only the last ten days, for a service whose older changes are in the cache.
-//   - readAllSizes reads any other service, and fills that cache.
+// A service that is resized every ten minutes has 13,000 rows in 90 days, which are too many to read in each evaluation. So its old changes
+// are thinned out and cached in db.condensedSizes for a day (condensedLifetime). Old means before the service's sizesCutoff, nine to ten
+// days ago. readSizes chooses one of three ways to read a service:
+//
+//   - readFewSizes, if it is the only service asked for and is not cached. It gives up if the service has many rows.
+//   - readRecentSizes, if it is cached. It reads only the last ten days, about 1,400 rows in the example. It gives up if the old rows have
+//     changed, which it sees from the checksum of all rows in the service's sizeSummary.
+//   - readAllSizes in all other cases, and when one of the two has given up. It fills the cache.
 
 const (
 	// maxChanges is how many of the newest changes a history keeps: a week with a change every minute. With all changes of such a service,
@@ -152,8 +157,8 @@ func (db *DB) addAllSizes(ctx context.Context, h *histories, summaries []sizeSum
 	lists := make([]*changeList, len(summaries))
 	for i, summary := range summaries {
 		lists[i] = &changeList{sizeSummary: summary, now: h.now}
-		// Compute the start of the window from the cutoff instead of from the present time, so that the result is the same with and without
-		// the cache.
+		// The argument is the start of the 90 days. The cutoff plus CondenseAfter is the moment within the last day at which the cutoff
+		// last moved. Counting back from that moment instead of from h.now gives the same start all day, with and without the cache.
 		lists[i].add(found[i], sizesCutoff(summary.service, h.now).Add(recommender.CondenseAfter-signalWindow))
 	}
 	if err := db.completeSizes(ctx, h, lists, begin); err != nil {
@@ -182,8 +187,9 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []siz
 	for i, summary := range summaries {
 		cutoff := sizesCutoff(summary.service, h.now)
 		old, recent := db.condensedSizes.get(summary.service, cutoff), found[i].from(cutoff)
-		// The newest row was read with its labels only if it arrived at textsFrom or later. It can have arrived earlier only if it is dated
-		// after its arrival, as supersedeFuture does to outdate the rows of a clock that was ahead.
+		// hasNewest says that the service's newest row was read with its labels, for which it must have arrived at textsFrom or later. That
+		// fails only for a row that is dated after its arrival. supersedeFuture writes such rows, to replace those of a clock that was
+		// ahead.
 		hasNewest := len(recent.allocations) > 0 && recent.allocations[len(recent.allocations)-1].arrived >= leastRecent.newest
 		isCacheValid := old != nil && summary.checksumBefore(recent) == old.checksum
 		if !isCacheValid || !hasNewest {
@@ -205,9 +211,11 @@ func (db *DB) readRecentSizes(ctx context.Context, h *histories, summaries []siz
 	return outdated, nil
 }
 
-// completeSizes adds the causes to the changes that have just been read, for which it reads the targets from targetsFrom on. If an owner
-// has scaled down, it also reads the past recommendations, which the owner may have followed. And it reads the texts that the newest size
-// inherits.
+// completeSizes adds what the rows that have just been read lack. It runs three reads, and then sets the causes of the new changes:
+//
+//   - readInheritedTexts gets the texts of the newest size, if that size has no details of its own.
+//   - readTargets gets the targets from targetsFrom on, for the services with new changes.
+//   - readRecommended gets the recommended scale-downs, for the services whose owner has scaled down. The owner may have followed one.
 func (db *DB) completeSizes(ctx context.Context, h *histories, lists []*changeList, targetsFrom time.Time) error {
 	resized, lowered := selectLists(lists, (*changeList).hasNewChanges), selectLists(lists, (*changeList).hasOwnersScaleDown)
 	var reads errgroup.Group // Each of these writes other fields.
@@ -335,8 +343,8 @@ func (l *changeList) add(rows sizeRows, begin time.Time) {
 		if i == first || allocations[i].releases != allocations[i-1].releases {
 			h.AddReleases(change.Time, allocations[i].releases)
 		}
-		// If the writer's clock was wrong, the time of arrival tells which targets a change can have followed. The first size is no
-		// change, and has followed none.
+		// Note when the row has arrived, for step 3. If the writer's clock was wrong, only that time tells which targets the change can
+		// have followed. The first size is skipped, because it is no change and has followed no target.
 		if len(h.Changes) > 1 {
 			l.targets.AddArrival(time.UnixMilli(allocations[i].since), time.UnixMilli(allocations[i].arrived))
 		}

@@ -12,11 +12,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file reads the past of a single service for display, in more detail than an evaluation needs.
+// This file reads the past of a single service for display, in more detail than an evaluation needs:
 //
-// A slot is ten minutes of usage. A signal is an event that causes an evaluation at once, such as an OOM kill, and an incident is an event
-// such as a crash. A discard is a period whose input a person has declared wrong, and that input is left out. The functions here reuse the
-// readers of an evaluation, which put their results into a value of the type histories.
+//   - Sizes returns the sizes that the service has had, with the cause of each change.
+//   - Slots returns its usage in slots of ten minutes, summarized over the replicas.
+//   - Series returns its usage in finer steps and for each replica, from the raw samples.
+//   - SignalsOf returns its single signals, which are events that cause an evaluation at once, such as an OOM kill.
+//
+// Sizes and Slots reuse the readers of an evaluation. Those return only an error, and put their results into h, from which h.history takes
+// the service's part. Input from a period that a person has declared wrong (a discard) is left out.
 
 const (
 	// maxSignals is how many signals SignalsOf returns at most.
@@ -113,8 +117,11 @@ func (db *DB) Series(ctx context.Context, service string, start, end time.Time, 
 
 func (db *DB) readSeries(ctx context.Context, service string, start, end time.Time, step int64, kept string) ([]Series, error) {
 	// The query returns one row for each metric and replica. maxMap builds two arrays: the start of each step, and the highest amount in
-	// it. A sample that is dated in the future counts at its arrival. The bounds on value are those with which service_usage_view drops
-	// invalid samples.
+	// it. With a step of 60 seconds, samples of 0.2 and 0.5 cores in the same minute become one entry of 500 millicores. A sample that is
+	// dated in the future counts at its arrival.
+	//
+	// Invalid samples are dropped as in service_usage_view: CPU has to be from 0 to below 10,000 cores, and memory from 1 byte to below
+	// size.MaxMemoryBytes. The page cache (argument 9) may also be 0.
 	sql := fmt.Sprintf(`WITH metric_name = '%s' AS is_cpu,
 			maxMap([toInt64(intDiv(toUnixTimestamp(least(ts, arrived_at)), %d) * %[2]d)], [toInt64(if(is_cpu, ceil(1000 * value), value))]) AS steps
 		SELECT metric_name, steps.1, steps.2 FROM %s

@@ -15,9 +15,16 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// conn is a client's connection to the embedded ClickHouse. It handles the login, and runs the client's statements in a session of the
-// engine, which is ClickHouse as a library in this process. A session has its own settings and current database. One goroutine reads the
-// client's packets, and another one answers them.
+// conn is a client's connection to the embedded ClickHouse. It runs the client's statements in a session of the engine, which is ClickHouse
+// as a library in this process. A session has its own settings and current database. Server.serve takes a connection through these steps:
+//
+//  1. greet checks the login. There is no session yet.
+//  2. read starts on a second goroutine, and passes each packet of the client to c.packets. So a cancellation or a disconnect is noticed
+//     while a query runs.
+//  3. answer handles one packet at a time. The first ping or query opens the session (awaitSession). For a query, it calls run, which
+//     applies the query's settings (configure) and takes further packets, such as the rows of an INSERT, from c.packets itself.
+//
+// An exception from a query is sent to the client, and the connection goes on. Any other error ends the connection.
 type conn struct {
 	server   *Server
 	net      net.Conn
@@ -73,8 +80,8 @@ func (c *conn) read(in *packetReader) {
 	defer close(c.packets)
 	for {
 		next := in.next()
-		// The answering goroutine may be waiting in awaitSession, where it reads no packets. This is the only sender, so the length check
-		// keeps the send from blocking.
+		// Tell awaitSession through c.gaveUp that the client no longer waits, because awaitSession does not read c.packets. The channel has
+		// room for one value, and this is its only sender. So if it is empty, the send cannot block.
 		if (next.err != nil || next.code == proto.ClientCodeCancel) && len(c.gaveUp) == 0 {
 			c.gaveUp <- struct{}{}
 		}
@@ -200,8 +207,10 @@ func (c *conn) flush() error {
 	return err
 }
 
-// configure applies the settings of a query to the session, and resets those that only the previous query had. The values are SQL literals.
-// Names that begin with "param_" are query parameters, which are not reset.
+// configure gives the session the settings of a query. A client sends all its settings with each query, but a session keeps what was set
+// before. So only the difference is applied: after {a: 1, b: 2}, the settings {b: 2, c: 3} lead to "SET a = DEFAULT, c = 3".
+//
+// The values are SQL literals. Names that begin with "param_" are query parameters, which are not reset.
 func (c *conn) configure(settings map[string]string) error {
 	delete(settings, "log_comment") // It holds c.tag, which the client must not change.
 	var changes []string

@@ -9,11 +9,18 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// This file decodes the packets that a client sends in ClickHouse's native TCP protocol.
+// This file decodes the packets that a client sends in ClickHouse's native TCP protocol. They come in this order:
 //
-// Rows travel in blocks, which are converted here to the format that the engine (the embedded ClickHouse) reads. The decoding uses reader,
-// whose methods number, text and take read an integer, a string and raw bytes. A reader keeps its first error in r.err and then returns
-// zero values, so errors are checked only at the end. A call whose result is not used skips a field.
+//  1. The login (hello), and after the server's answer the rest of the handshake (addendum).
+//  2. Any number of pings and queries (next). A query packet is followed by a data packet with an empty block.
+//  3. For an INSERT, then data packets with one block of rows each, and another empty block that ends the rows.
+//
+// Another ClickHouse server that sends a distributed query adds two more kinds: a request for the status of tables, and scalars.
+//
+// There are two types of reader. A packetReader belongs to the connection, and owns its buffers. For each packet or block it makes a
+// reader, whose methods number, text and take read an integer, a string and raw bytes. A call whose result is not used skips a field. A
+// reader collects all bytes that it has read in r.data, which is how a block is passed on to the engine (the embedded ClickHouse). It keeps
+// its first error in r.err and then returns zero values, so errors are checked only at the end.
 
 // protocolRevision is the version of the protocol that the server speaks. Both of ClickHouse's Go clients use it, and newer clients can
 // fall back to it.

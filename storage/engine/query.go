@@ -17,19 +17,27 @@ import (
 	"github.com/ClickHouse/ch-go/proto"
 )
 
-// This file runs a client's query in the engine, which is ClickHouse as a library in this process. It streams the result of a SELECT to the
-// client, and the rows of an INSERT to the engine.
+// This file runs a client's query in the engine, which is ClickHouse as a library in this process.
 //
 // Rows travel in blocks. A block begins with its numbers of columns and rows, and then has the name, type and values of each column. A
-// header is a block without rows, which tells the client the columns. Small packets are collected in c.out and sent later.
+// header is a block without rows, which tells the client the columns. conn.run handles two kinds of statement:
+//
+//   - An INSERT whose rows the client sends (insert). The client first gets a header with the columns to send. The statement is rewritten
+//     to read from a pipe, and the client's blocks are written into that pipe.
+//   - Any other statement. The engine yields its result in parts, each with some blocks, and sendBlocks passes them to the client. If there
+//     is no part, the client gets a header instead.
+//
+// In both cases, relay moves the blocks while the engine works, and watches for a cancellation. An end-of-stream packet finishes the
+// answer. Small packets are collected in c.out, and sent with the next block or flush.
 
 // progressInterval is how often a client gets a progress packet while its query returns no rows.
 const progressInterval = 200 * time.Millisecond
 
-// For a SELECT without rows, the engine returns no names and types of columns, and asking for them costs as much as the query. A client
-// that does not need them ends its SELECT with one of these comments. With rowsOnly it gets a dummy column, because the client library
-// clickhouse-go treats a result without columns as an error. With rowsOrNothing it gets no column, because ch-go treats a wrong column as
-// an error.
+// For a SELECT without rows, the engine returns no names and types of columns. Asking it for them costs as much as the query. A client that
+// does not need them ends its SELECT with one of these comments:
+//
+//   - rowsOnly gets a dummy column. It is for the client library clickhouse-go, which treats a result without columns as an error.
+//   - rowsOrNothing gets no column. It is for ch-go, which treats a wrong column as an error.
 const (
 	rowsOnly      = "-- rows only"
 	rowsOrNothing = "-- rows or nothing"
@@ -162,9 +170,15 @@ func (c *conn) insertHeader(table, columns string) ([]byte, error) {
 // relay calls run to execute a query in the engine, and sends the result to the client part by part. For an INSERT, it writes the client's
 // blocks to rows, which is nil for other queries. It cancels the query if the client asks for that or disconnects.
 //
-// The loop runs until the engine has finished and the client has sent all its rows. parts and rows are set to nil when each has ended. Once
-// there is a reason to stop, further parts are dropped. The query is then cancelled again in every round, because it may not have started
-// at the first attempt.
+// The loop waits for three kinds of event:
+//
+//   - A part of the result from the engine, which it sends to the client. parts becomes nil when the engine has finished.
+//   - A packet from the client. A block is written to rows. After the last block, rows is closed and becomes nil.
+//   - A tick, at which it sends a progress packet, unless the client is still sending rows.
+//
+// It ends when both parts and rows are nil. A cancellation, a bad packet or a failed connection sets stop, but the loop still waits for the
+// engine. From then on it drops the parts, and cancels the query in every round, because the query may not have started at the first
+// attempt.
 func (c *conn) relay(rows io.WriteCloser, run func(yield func(part)) error) (sent proto.Profile, err error) {
 	parts := make(chan part)
 	go func() {

@@ -18,7 +18,13 @@ import (
 
 // This file confines the engine, which is ClickHouse as a library in this process, so that a client's SQL cannot reach other files,
 // programs or hosts. It uses two features of Linux that apply to single threads: Landlock restricts access to files, and seccomp forbids
-// system calls.
+// system calls. There are three stages:
+//
+//  1. newSandbox prepares the rules, and confines nothing yet. createRuleset lists the allowed files for Landlock, and denyCalls builds the
+//     filter for seccomp. If the kernel lacks a feature, the engine runs without it, and sandbox.missing says so.
+//  2. do runs each call of the engine on an idle confined thread. If there is none, it starts one.
+//  3. confineThread applies the rules to that new thread. This cannot be undone, so the thread stays locked to its goroutine, and waits for
+//     further calls.
 
 // systemFiles are what the engine may read outside its directory: its CPU and memory limits, the time zone and random numbers.
 var systemFiles = []string{

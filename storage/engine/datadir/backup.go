@@ -23,8 +23,15 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// ClickHouse keeps the rows of most tables in parts, which are directories of files that never change. To freeze a table is to make
-// ClickHouse hard-link its current parts below shadow/NAME. The links can then be copied while the table goes on changing.
+// A backup is taken while ClickHouse goes on writing, so it has two steps. NewSnapshot fixes what goes into the archive, as a list of
+// entries. Snapshot.Write then copies those entries, which may take long. Each kind of file is kept stable between the two in its own way:
+//
+//   - Most tables keep their rows in parts, which are directories of files that never change but may be deleted. Such a table is frozen:
+//     ClickHouse hard-links its current parts below shadow/NAME, and the entries refer to the links (addTable).
+//   - Some tables have no parts, but files that only grow (appendOnly). The entry notes the present length, and only that much is copied.
+//   - Small files that may be replaced, such as the definitions of tables, are read into the entry at once (add).
+//
+// The rows of any other table are left out, and the table is listed in Snapshot.Omitted.
 
 // This file writes a backup of the embedded ClickHouse (the engine) while it runs. A backup is a gzipped tar archive with a manifest,
 // followed by the files of the engine's directory. Every later release of Tidemark has to be able to restore it.
@@ -182,8 +189,9 @@ func (s *Snapshot) addTable(ctx context.Context, db *clickhouse.DB, table clickh
 	if !table.HasParts() {
 		return nil
 	}
-	// The server might run on another machine, and this directory might be only a copy of its own. Freezing an empty table creates no files
-	// that would show that, so check that the engine's counter of snapshots changes here.
+	// Make sure that the server really uses this directory. It might run on another machine, and the directory here might be only a copy.
+	// The frozen files cannot prove it, because an empty table has none. But each freeze raises the engine's counter, so that file has to
+	// change.
 	before, _ := s.root.ReadFile(freezeCounter)
 	if err := db.Freeze(ctx, table, name); err != nil {
 		return err

@@ -23,14 +23,28 @@ import (
 //
 // The process that executes a run is called its source. It reports its progress to the server every few seconds. If the reports stop, the
 // server considers the run lost, and another process that follows the same schedules takes it over.
+//
+// A run has three steps (execute):
+//  1. findServices lists the services in run.waiting, each with the time at which it is due.
+//  2. evaluateAll starts the evaluations that are due (startDue), and counts their outcomes (record). It goes on until enough have
+//     succeeded or none is left (conclude), or until the run is ended early.
+//  3. sendLastReport tells the server how the run has ended.
+//
+// Two fields are called Completions. r.Completions is the schedule's setting, where 0 means all services. r.report.Completions is how many
+// successes this run needs.
+//
+// An evaluation can fail in two ways. What follows depends on the schedule's BackoffLimit, which is how many failures the run tolerates:
+//   - The service fails. Without a limit, that counts as one failure, and the service is not tried again. With a limit, it is retried after
+//     10s, 20s, 40s and so on, and each failure counts.
+//   - The server is unavailable, which is an outage. The service is retried every two seconds. Without a limit, nothing is counted. With a
+//     limit, the outage counts as one failure at once, another 10s later, another 20s after that, and so on (countOutage).
 
 const (
 	reportInterval = 5 * time.Second
 	// maxReportGap is how long a run goes on starting evaluations without a successful report. The server considers a run lost after a
 	// minute without a report, and the last evaluation that was started may take half of that minute.
 	maxReportGap = time.Minute - poll.CallTimeout
-	// A service that failed is tried again after a pause, which doubles from firstRetry up to lastRetry. An outage of the server counts as
-	// one more failure after each such pause.
+	// firstRetry and lastRetry are the shortest and the longest of the doubling pauses between two failures that count.
 	firstRetry, lastRetry = 10 * time.Second, 5 * time.Minute
 	// outageRetryPause is the delay before retrying a service during an outage.
 	outageRetryPause = 2 * time.Second
@@ -52,7 +66,7 @@ type run struct {
 	resumed  bool            // another source began it
 	stopped  bool            // this source leaves it unfinished
 
-	outagePauses *backoff.ExponentialBackOff // nil unless an outage has been counted since the last success
+	outagePauses *backoff.ExponentialBackOff // the pauses between counts of an outage; reset to nil by a success
 	outageCounts time.Time                   // the time from which an outage counts as another failure
 }
 
@@ -350,7 +364,7 @@ func (r *run) sendReport(ctx context.Context) error {
 		r.end(tidemarkv1.RunState_RUN_STATE_LOST, "the run is left to another source")
 		return nil
 	}
-	r.report = recorded
+	r.report = recorded // If the server has ended the run, isRunning is false from here on.
 	return nil
 }
 

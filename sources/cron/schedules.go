@@ -30,6 +30,15 @@ import (
 //
 // Several processes, called sources, may follow the same file. Each of them reports every slot to the server. The server gives the slot to
 // the first one, and records what became of it. If that process dies or is stopped, its run is lost, and another process takes it over.
+//
+// Once a second, advanceAll takes these steps:
+//  1. reload reads the file if it has changed.
+//  2. advance reports the slots that have come due since the newest run that the server has recorded. scheduled.next proposes whether each
+//     is to run, was missed or is skipped. If the server gives a run to this process, start executes it.
+//  3. takeOverLost looks for lost runs, and continues them.
+//
+// For example, an hourly schedule last ran at 9:00, and the process comes back at 12:10. Its first report says that the slots 10:00 and
+// 11:00 were missed. Its second report starts the run for 12:00. With a starting deadline of five minutes, that slot is missed too.
 type Schedules struct {
 	Server  runServer
 	File    string // read again when it changes
@@ -55,8 +64,8 @@ type scheduled struct {
 	blocked time.Time       // the slot that could not start because an earlier run was still under way
 	cancel  func()          // ends the latest run of this process
 
-	watching atomic.Bool // another process may have a run under way
-	watched  time.Time   // when the server was last asked for such runs
+	watching atomic.Bool // another process may have a run under way, so takeOverLost has to check whether that run gets lost
+	watched  time.Time   // when takeOverLost last checked
 }
 
 // Run works until the context ends.
@@ -179,6 +188,7 @@ func (s *Schedules) advance(ctx context.Context, schedule *scheduled) error {
 // reportSuspension tells the server that a schedule has been suspended or resumed since its last slot. Otherwise the server would learn
 // that only with the next slot, which may be a day away.
 func (s *Schedules) reportSuspension(ctx context.Context, schedule *scheduled) error {
+	// The server knows a schedule as suspended if its newest run names no next slot.
 	seemsSuspended := schedule.newest.GetNextSlotTime() == nil
 	if schedule.newest == nil || seemsSuspended == schedule.Suspend {
 		return nil
@@ -288,6 +298,7 @@ func (s *Schedules) start(ctx context.Context, schedule *scheduled, r *run) {
 // still be started. Earlier ones are reported as missed or skipped, and one report may stand for several of them. The caller calls next
 // again for the remaining slots.
 func (s *scheduled) next(now time.Time) *tidemarkv1.Run {
+	// A recorded run stands for the slots from its SlotTime to its LastSlotTime. Those differ only for slots that were not run.
 	since := s.newest.GetLastSlotTime().AsTime()
 	if (s.added || s.newest.GetTiming() != s.Timing.String()) && since.Before(s.begin) {
 		// The schedule is new, had another timing, or was not in the file for a while. Its slots from before begin were not missed.
@@ -308,6 +319,7 @@ func (s *scheduled) next(now time.Time) *tidemarkv1.Run {
 	switch {
 	case s.Suspend:
 		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_SKIPPED, "the schedule is suspended"
+	// The first slot has waited for an earlier run to end. Now its starting deadline has passed, or the next slot is due.
 	case s.blocked.Equal(first) && (late || slots > 1):
 		report.State, report.Message = tidemarkv1.RunState_RUN_STATE_SKIPPED, "the previous run was still active"
 		slots, last = 1, first

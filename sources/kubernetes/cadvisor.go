@@ -9,6 +9,14 @@ import (
 
 // cAdvisor is the part of the kubelet that measures containers. This file has the series of it that the source reads, and derives memory
 // usage, page cache and CPU load from their values.
+//
+// The methods of measurement return several amounts of memory. Take a container with 300 MiB of anonymous memory (RSS), 100 MiB of shared
+// memory, 200 MiB of active page cache and 400 MiB of inactive page cache. Its working set is 600 MiB. If no series is missing:
+//   - memory is 400 MiB, all but the page cache. This is reported as the container's memory usage.
+//   - private is 300 MiB, the RSS alone.
+//   - unreclaimable is 400 MiB, like memory. It tells whether an OOM kill is near.
+//   - total is 1000 MiB.
+//   - pageCache is 600 MiB, the total minus memory. If only the active cache counts, it is 200 MiB.
 
 // series is a bit that stands for one series of cAdvisor, or a set of such bits.
 type series uint32
@@ -210,11 +218,11 @@ func (m *measurement) total() int64 {
 
 // pageCache returns the bytes that are in use in addition to m.memory(), and whether that amount is known.
 //
-// It is normally the whole page cache. For a pod without persistent data, only the active part of the cache counts in two cases.
-//
-// The first case is that the series of active files is missing. Shared memory is then hidden in this amount, and cannot be reclaimed. So
-// the recommender leaves room for the amount even if the pod has no data to cache, and inactive cache would inflate the size. The second
-// case is that an autoscaler scales by memory. It reads the working set, which includes only the active part.
+// It is normally the whole page cache. If the pod has no persistent data (facts.Stateful is false), only the active part counts in two
+// cases:
+//   - The series of active files is missing. The result then includes shared memory, which cannot be reclaimed. So the recommender leaves
+//     room for the result although the pod has no data to cache, and inactive cache would inflate the size.
+//   - An autoscaler scales by the container's memory (kube.ReadsMemory). It reads the working set, which includes only the active part.
 func (m *measurement) pageCache(facts kube.PodFacts, autoscalers []kube.Autoscaler, container string) (bytes int64, known bool) {
 	total := m.total()
 	countsOnlyActive := !m.has.includes(activeFileSeries) || kube.ReadsMemory(autoscalers, container)

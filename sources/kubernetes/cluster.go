@@ -32,9 +32,12 @@ func (x index[K, V]) remove(key K, value V) {
 // and marks the affected workloads as changed. source.refreshLocked later computes again what is reported of those workloads: their
 // services, of which there is one for each container.
 //
-// A pod is one version of a Pod, and a replica is the latest version together with what was learned from earlier ones. Likewise, a node is
-// one version of a Node, and a kubelet is the latest version together with the state of the scrapes of its metrics. A controller is a
-// Deployment, ReplicaSet, StatefulSet, DaemonSet, CronJob or Job.
+// The cache uses these words:
+//   - A controller is a Deployment, ReplicaSet, StatefulSet, DaemonSet, CronJob or Job.
+//   - A workload is at the top of a chain of owners. In the chain pod, ReplicaSet, Deployment, it is the Deployment. It may also be a
+//     custom resource, which has no entry in controllers (see customController).
+//   - A pod is one version of a Pod. A replica is the latest version, together with what was learned from earlier ones.
+//   - A node is one version of a Node. A kubelet is the latest version, together with the state of the scrapes of its metrics.
 type cluster struct {
 	replicas    map[string]*replica // by the pod's UID
 	controllers map[kube.Ref]*controller
@@ -84,8 +87,8 @@ func (s *source) handle(before, after any) {
 		if next, ok := after.(*pod); !ok || next.uid != o.uid {
 			c.removePod(o.uid)
 		}
-	// An endedPod is only the UID of a Job's pod that has finished. It can be here although the pod is still in the cache, because a
-	// deletion carries the pod's last state, which may be the first to show that the pod has ended.
+	// An endedPod is only the UID of a Job's pod that has finished. Such a pod has normally left the cache already. But a deletion carries
+	// the pod's last state, which may be the first to show that the pod has finished.
 	case endedPod:
 		c.removePod(string(o))
 	case *controller:
@@ -290,6 +293,7 @@ func (c *cluster) workload(ref kube.Ref) *kube.Workload {
 	w.MemorySetting, w.Team, w.Template = top.memorySetting, top.team, slices.Concat(top.template, top.templateInits)
 	w.SettingsInRequest, w.IsOwned = operator.BuiltInFor(ref.Kind).SettingsInRequest(), top.isOwned
 	// A tool for canary releases copies the template of a person's Deployment web to web-primary, and is the controller of that copy.
+	// ref.Copy() appends "-primary" to the name. Original() removes it again, and fails for the kinds that such tools do not copy.
 	_, kindCanBeCopied := ref.Copy().Original()
 	copied := c.controllers[ref.Copy()]
 	if kindCanBeCopied && copied != nil && copied.isOwned && !top.isOwned {
@@ -326,9 +330,11 @@ func (c *cluster) wantedReleases(ref kube.Ref) (names []string) {
 // customController describes a custom resource by the ReplicaSets, Jobs or pods that it owns, so the source needs no permission to read the
 // resource itself. It returns nil if the resource owns none of those.
 //
-// An owner is "watched" if it is of a built-in kind, such as a Deployment. Such an owner would have its own entry in c.controllers, so what
-// it has left behind does not count here. If a resource was deleted and created again, its objects may name two UIDs for a while. The
-// highest is taken, only so that the result does not depend on the order of a map.
+// It counts only the objects whose owner is a custom resource, for which owner.watched is false. If watched is true, the owner is of a
+// built-in kind, such as a Deployment. That owner is missing from c.controllers, and the objects that it has left behind do not count.
+//
+// If a resource was deleted and created again, its objects may name two UIDs for a while. The highest is taken, only so that the result
+// does not depend on the order of a map.
 func (c *cluster) customController(ref kube.Ref) *controller {
 	// The label LabelsMissing tells the server that the resource's own labels are unknown.
 	top := &controller{ref: ref, labels: map[string]string{model.LabelsMissing: model.LabelsOfCustomResource}}

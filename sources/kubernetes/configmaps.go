@@ -26,9 +26,14 @@ import (
 
 // A ConfigMap may hold the memory setting of an engine (the program in a container), such as shared_buffers of PostgreSQL.
 //
-// The source watches only the names and versions of ConfigMaps. It reads the data of a ConfigMap when a container refers to it, and again
-// when the ConfigMap has changed. Separate workers do that, so that parsing a large file delays neither an informer nor the report of an
-// OOM kill.
+// The source watches only the names and versions of ConfigMaps. It reads the data only of those that a container refers to:
+//  1. The informer shows a new version (setConfigMapLocked), or a pod refers to a ConfigMap (needConfigMapsLocked).
+//  2. needConfigMapLocked queues the ConfigMap, unless the wanted keys have been read from its newest version. While a ConfigMap is queued,
+//     it is in cluster.unread, and the memory of the containers that depend on it is not scaled down.
+//  3. A worker fetches and parses it (readConfigMap). The workloads that use it are then reported to the server again.
+//
+// The workers are separate goroutines, so that parsing a large file delays neither an informer nor the report of an OOM kill.
+// cluster.replicasWith has the pods that refer to each ConfigMap.
 
 const (
 	configMapKind = "ConfigMap"
@@ -64,7 +69,8 @@ func (m *configMap) hasRead(keys []string) bool {
 	if m.read == nil {
 		return false
 	}
-	// Resource versions cannot be ordered. A read that began while the informer showed m.version has got that version or a later one.
+	// Resource versions can only be compared for equality, and a read may be ahead of the informer: the informer shows 7, but the read gets
+	// 8. That read is up to date while the informer still shows 7 (askedFor), and also once it shows 8 (version).
 	isNewest := m.read.version == m.version || m.read.askedFor == m.version
 	return isNewest && m.read.covers(keys)
 }
@@ -252,6 +258,7 @@ func (s *source) readConfigMap(ctx context.Context, ref kube.Ref) error {
 		return err
 	}
 	read.version = object.ResourceVersion
+	// Parsing is skipped if these keys of this version have been parsed before.
 	if earlier != nil && earlier.version == read.version && earlier.covers(read.keys) {
 		read.keys, read.content = earlier.keys, earlier.content
 	} else {

@@ -33,10 +33,11 @@ func (c *cpuState) wasBoosted(since time.Time) bool {
 	return c.boost != nil || since.Before(c.boostEnd)
 }
 
-// setResources records the resources that the kubelet has applied to a container. boost is from the pod's annotations. While the applied
-// CPU is that of the boost, the CPU without the boost is recorded instead.
+// setResources records the resources that the kubelet has applied to a container. The parameter boost is what the pod's annotations say,
+// and s.cpu.boost is set for as long as the boost lasts. While the container has the boosted CPU, the amounts for after the boost
+// (boost.Request and boost.Limit) are recorded instead. Any other CPU means that the boost has ended.
 func (s *containerState) setResources(applied kube.Resources, boost *kube.Boost, now time.Time) {
-	// The last measurement is dated by the node's clock, which is ahead of ours here. The new size must still come after that measurement.
+	// The new size must be dated after the last measurement. That measurement has the time of the node's clock, which may be ahead.
 	if !now.After(s.meter.last.time) {
 		now = s.meter.last.time.Add(time.Millisecond)
 	}
@@ -56,6 +57,7 @@ func (s *containerState) setResources(applied kube.Resources, boost *kube.Boost,
 func (s *source) checkCPULocked(k *kubelet, r *replica, container int, before, now *measurement) {
 	state := &r.states[container].cpu
 	load, ok := now.cpuSince(&before.cpuCounters)
+	// The load is unknown if the counters were reset, if the earlier measurement has no CPU usage, or if it is too long ago.
 	if !ok || !before.has.includes(cpuSeries) || now.time.Sub(before.time) > maxGap {
 		return
 	}

@@ -12,8 +12,11 @@ import (
 )
 
 // This file handles workloads that run Jobs, such as CronJobs. A service is what Tidemark sizes: one container of a workload. All runs of
-// such a workload share the same services. Between two runs a service is asleep, which means that it has no replicas but still exists. A
-// gap that is too short to count as sleep is called a pause.
+// such a workload share the same services.
+//
+// Suppose that a run ends at 3:00. endRun begins a pause, in which the workload is still reported with one replica (jobReplicas). If no
+// other run follows, endPauses ends the pause at 3:10. The services are then reported as asleep, which means that they have no replicas but
+// still exist.
 
 const (
 	jobKind     = "Job"

@@ -24,9 +24,14 @@ import (
 // This file decides when to scrape cAdvisor on each kubelet. It turns the results into usage and into signals, which are events that the
 // server evaluates at once, such as a shortage of CPU or memory.
 //
-// A node is normally scraped once per ScrapeInterval. It is scraped more often for a while if one of its pods is near its memory limit, is
-// being resized, or may be short of CPU. It is scraped at once after an OOM kill during a resize, because only the pod's cgroup can tell
-// whether the old or the new limit was in force.
+// scrapeKubelets is the loop, dueKubeletsLocked chooses the nodes, and takeScrape handles each result. When a node is due (nextScrape)
+// depends on the first of these cases that applies:
+//   - It is scraped at once after an OOM kill during a resize (kubelet.urgent). Only the pod's cgroup can tell whether the old or the new
+//     limit was in force.
+//   - It gets fast scrapes, about every five seconds, until kubelet.fastScrapesUntil. scrapeFastForPod sets that time for a pod that is
+//     near its memory limit or is being resized. scrapeFastForCPU sets it for a container that may be short of CPU, or has just got more.
+//     Only scrapeFastForCPU is rationed, by a token bucket.
+//   - Otherwise it is scraped once per ScrapeInterval, at its own offset into that interval (kubelet.phase).
 
 const (
 	// maxScrapes is how many scrapes may run at one time. Failing kubelets get half of them at most, so that their timeouts delay no
@@ -174,6 +179,7 @@ func spread(n int, interval time.Duration) time.Duration {
 // dueKubeletsLocked returns the kubelets to scrape now, the most overdue first. It leaves out nodes without watched pods, and keeps to the
 // limits that are described at maxScrapes.
 func (s *source) dueKubeletsLocked() []*kubelet {
+	// free is how many more scrapes may start. Urgent scrapes may take it below zero, down to -maxScrapes.
 	free, freeForFailing := maxScrapes, maxScrapes/2
 	occupy := func(k *kubelet) {
 		free--
@@ -208,7 +214,7 @@ func (s *source) nextScrape(k *kubelet) time.Time {
 		return k.began
 	case k.began.Before(k.fastScrapesUntil): // A slow kubelet is scraped less often, to leave it time for resizes.
 		return k.began.Add(min(s.ScrapeInterval, max(fastScrapeInterval, 2*k.took)))
-	default:
+	default: // This is the first regular time after the latest scrape began.
 		return k.phase.Add(k.began.Sub(k.phase).Truncate(s.ScrapeInterval) + s.ScrapeInterval)
 	}
 }
@@ -286,6 +292,7 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 			if c.running.id == "" || hasDied {
 				continue
 			}
+			// m is nil if the scrape does not have the container.
 			k.missing |= s.checkSeriesLocked(r, i, m)
 			if m != nil {
 				signals, before := r.measure(i, *m, s.started)

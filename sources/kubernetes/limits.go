@@ -10,6 +10,19 @@ import (
 // After an OOM kill, Tidemark's server recommends more memory than the limit at which the container was killed. Suppose that a container is
 // resized from 1Gi to 2Gi, and is killed a moment later. If the kill happened at 1Gi but is reported at 2Gi, the memory is raised again for
 // nothing. This file keeps the recent limits of a pod, to tell which one was in force.
+//
+// The history has one revision for each resize. A revision counts only once it is confirmed, which means that it is known to have reached
+// the pod's cgroup. In the example, record adds a revision with 2Gi. Until that is confirmed, inForceAt answers "1Gi, but not certain".
+// Afterwards it answers "2Gi" for the times from revision.since on. A lower limit needs no confirmation to count.
+//
+// These methods confirm a revision:
+//   - confirmReported, when the status of a running container has changed to the new limit.
+//   - check, when a scrape of cAdvisor has read the limit of the pod's cgroup. This is direct evidence, so check can also take back a
+//     confirmation.
+//   - assumeApplied, when a kill has to be reported and there is no evidence either way.
+//
+// The type replica calls them. It also confirms a revision when the status shows that the kubelet is applying it, and moves revision.since
+// later while the status still shows the old limit.
 
 const (
 	maxRevisions = 32
@@ -19,9 +32,8 @@ const (
 
 // limitHistory tells which memory limit was in force for a container at some time.
 //
-// Neither the spec nor the status of a pod says that. The status lags the node, and if a container is down during a resize,
-// some kubelets report the new limit but leave the pod's cgroup at the old one (kubernetes/kubernetes#138760). So a higher limit
-// counts only once something confirms it.
+// Neither the spec nor the status of a pod says that. The status lags the node. And if a container is down during a resize, some kubelets
+// report the new limit but leave the pod's cgroup at the old one (kubernetes/kubernetes#138760).
 type limitHistory struct {
 	revisions []revision // oldest first
 	checked   time.Time  // when the pod's cgroup was last read
@@ -78,7 +90,7 @@ func (h *limitHistory) confirmReported(p *pod, now time.Time) {
 	for i, r := range slices.Backward(h.revisions) {
 		if slices.EqualFunc(r.containerLimits, p.containers, func(limit int64, c container) bool { return limit == c.reported.MemoryLimit }) {
 			h.revisions[i].confirmed = now
-			// since had been moved into the future, in the belief that the kubelet would need longer.
+			// replica.postponeResize has moved since into the future, expecting the kubelet to need longer.
 			if r.since.After(now) {
 				h.revisions[i].since = now
 			}
@@ -128,9 +140,11 @@ func (h *limitHistory) checkUnexpected(limit int64, began time.Time) {
 	}
 }
 
-// assumeApplied confirms the last resize that was made while a container was running, without direct evidence. during is that run of the
-// container, from its start to its end. It does so only if the kubelet had at least a second (fastResize) to apply the resize before the
-// run ended, and the cgroup has not been read since that second.
+// assumeApplied confirms a resize without direct evidence. during is the run of a container that was killed, from its start to its end. The
+// last revision from before that end is confirmed if all of this is true:
+//   - The resize was made while the container was running.
+//   - The kubelet had more than a second (fastResize) to apply it before the run ended.
+//   - No scrape has read the cgroup after that second. Such a scrape would have confirmed the resize if it had been applied.
 func (h *limitHistory) assumeApplied(during containerRun) {
 	for i, r := range slices.Backward(h.revisions) {
 		if r.since.After(during.finished) {

@@ -8,10 +8,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// cAdvisor reports counters and gauges for each container. This file compares one measurement with the next. From that it derives the
-// samples of usage, and the signals about memory: the OOM kill of a child process, memory that is about to reach the limit, and thrashing
-// (reading the same data from disk again and again). A signal is an event that the server evaluates at once. In this file, a replica is a
-// pod, the parameter container is an index into its containers, and a run is one start of a container, until it ends.
+// cAdvisor reports counters and gauges for each container. This file compares successive measurements, for two purposes:
+//   - measure compares each measurement with the one before (meter.last), and returns signals about memory. A signal is an event that the
+//     server evaluates at once. There are three: the OOM kill of a child process, memory that is about to reach the limit, and thrashing
+//     (reading the same data from disk again and again).
+//   - usage is called after measure, and returns a sample of usage once usageStep has passed since the last sample (meter.sampled). With a
+//     measurement every 15 seconds, every second one yields a sample. It has the peak of memory and the mean CPU of those 30 seconds.
+//
+// In this file, a replica is a pod, and the parameter container is an index into its containers. A run is one start of a container, until
+// it ends.
 
 const (
 	// usageStep is the least time between two samples of usage, however often a kubelet is scraped.
@@ -85,8 +90,8 @@ func (r *replica) measure(container int, now measurement, sourceStart time.Time)
 	if risk == kube.RiskImminent && hasLimitOfSpec && r.live {
 		signals = append(signals, &signal{replica: r, container: container, metric: model.MetricMemoryNearLimit, time: now.time, value: limit})
 	}
-	// Look for thrashing. The first measurement of a run is left out. Its counters cover all the time since the start, and do not tell when
-	// the container was slow.
+	// Look for thrashing. The first measurement of a run, for which before.has is 0, is left out. Its counters cover all the time since the
+	// start, and do not tell when the container was slow.
 	if before.has != 0 && now.time.Sub(before.time) <= maxGap {
 		shortage, ok := m.thrashing.Add(now.loadSince(&before, limit))
 		if ok && hasLimitOfSpec && r.live {

@@ -60,6 +60,8 @@ type container struct {
 	kube.Container // from the spec
 	engineSigns    // what the spec says about its engine
 
+	// A resize passes through three values. If a limit is raised from 1Gi to 2Gi, Container.MemoryLimit is 2Gi at once. acceptedMemoryLimit
+	// is 2Gi too, but is 1Gi while the kubelet defers or refuses the resize. reported.MemoryLimit is 1Gi until the status shows the result.
 	reported            kube.Resources // from the status, or the spec if that has none
 	acceptedMemoryLimit int64          // from the spec, unless the kubelet has deferred or refused it
 	isReported          bool           // the status has resources
@@ -154,12 +156,15 @@ func (s *source) strip(object any) any {
 			// The source does not read ReplicationControllers. It needs an ID that outlasts them, and the pod has only a name.
 			owner = ownerRef{Ref: c.ref(o, kube.DeploymentConfig, name), uid: kube.DeploymentConfig + "/" + o.Namespace + "/" + name}
 		}
-		// This only asks whether a pod with such an owner belongs to any workload, so the owner's own controller need not be looked up.
+		// Does the pod belong to any workload? The callback would look up the owner's own controller, which does not matter for that
+		// question.
 		if _, ok := kube.WorkloadOf(owner.Ref, func(kube.Ref) (kube.Ref, bool) { return kube.Ref{}, false }); ok {
 			return s.stripPod(o, owner)
 		}
+		// The pod belongs to no workload and is not sized. Only the room that it takes on its node matters.
 		return c.placementOf(o, owner)
 	case *appsv1.ReplicaSet:
+		// A ReplicaSet with an owner only links pods to their workload. One without an owner is a workload itself.
 		if owner := c.controllerOf(o); owner.Kind != "" {
 			return &controller{
 				ref: c.ref(o, "ReplicaSet", o.Name), owner: owner, link: s.linkOf(o), replicas: *o.Spec.Replicas, release: kube.TemplateHash(o.Labels),
@@ -299,8 +304,8 @@ func (s *source) stripPod(o *corev1.Pod, owner ownerRef) *pod {
 			c.SlowCPUResize = labelname.ResizeByVPA
 		}
 		c.boost = kube.ReadBoost(o.Annotations, spec.Name)
-		// The spec has the CPU of the startup boost. The boost may have ended all the same: the agent may since have given the same amount
-		// because the container was short of CPU.
+		// A startup boost is extra CPU for the container's start. That the spec has the boosted amount does not prove that the boost still
+		// lasts: the agent may since have given the same amount because the container was short of CPU. ActiveBoost tells the two apart.
 		if c.boost.IsIn(spec.Resources) {
 			c.boost = kube.ActiveBoost(o, specs[i])
 		}

@@ -13,13 +13,21 @@ import (
 // The source cannot work without its watches of pods and their controllers. Other watches, such as those of HorizontalPodAutoscalers and
 // ConfigMaps, are optional: they may be slow or forbidden, and a signal such as an OOM kill never waits for them.
 //
-// A service is what the source reports to the server: one container of a workload, with its size and labels. While an optional watch is
-// behind, a service keeps the labels that came from that watch. It also gets a label that stops scale-downs, because an object that the
-// source has not seen, such as a new autoscaler, might forbid them.
+// A service is what the source reports to the server: one container of a workload, with its size and labels. What happens to it depends on
+// the state of each optional watch, which checkWatchesLocked keeps up to date:
+//   - current: the labels of the service are computed from the watch's objects.
+//   - behind: the report of the service first waits up to maxLag for the watch (awaitsWatchesLocked). After that, the service keeps the
+//     labels that came from the watch. It also gets a label that stops scale-downs (addWatchedFactsLocked), because an object that the
+//     source has not seen, such as a new autoscaler, might forbid them.
+//   - denied: the service keeps the labels that came from the watch. It does not wait, and does not get that label.
+//
+// The watch of namespaces is an exception. Reports wait for it too, but its labels are handled in team.go.
 
-// maxLag is how long an optional watch may miss changes before it counts as behind. It is also how long the report of a service waits for a
-// watch that is behind, unless the service has a signal. Without that wait, every start of the source and every change of a ConfigMap would
-// add two entries to the service's history: one with the label that stops scale-downs, and one without.
+// maxLag has two uses. It is how long an optional watch may miss changes before it counts as behind. It is also how long the report of a
+// service waits for a watch that is behind, unless the service has a signal.
+//
+// The wait keeps the service's history short. Without it, every start of the source and every change of a ConfigMap would add two entries:
+// one with the label that stops scale-downs, and one without.
 const maxLag = 5 * time.Second
 
 const (
@@ -82,8 +90,8 @@ func (s *source) checkWatchesLocked() {
 			if !i.isOptional() {
 				continue
 			}
-			// A required watch is failing too, which is reported as a problem already. The state stays, because a change would send the
-			// sizes again, and those are out of date.
+			// A required watch of this scope is failing (isOutdated), which is reported as a problem already. The optional watch then keeps
+			// its state. A new state would have the sizes sent again, and the source's sizes are out of date.
 			if isOutdated && i.HasSynced() {
 				continue
 			}
@@ -198,7 +206,8 @@ func (s *source) addWatchedFactsLocked(facts map[string]string, ref kube.Ref, re
 	}
 	// These two labels stop scale-downs. Their value names what is missing: a series of cAdvisor, or the resource of a watch.
 	for _, label := range []string{labelname.CPUDataMissing, labelname.MemoryDataMissing} {
-		// A container that is not measured keeps its previous labels, so facts may still name a watch that has caught up since.
+		// If no replica of the container is measured, facts starts with the previous values of these labels. Such a value may name a watch
+		// that has caught up since. So it is removed here, and set again below if the watch is still behind.
 		if s.isWatchedResource(facts[label]) {
 			delete(facts, label)
 		}

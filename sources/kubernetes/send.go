@@ -17,9 +17,17 @@ import (
 	"github.com/tidemark-project/tidemark/sources/internal/poll"
 )
 
-// This file has the loops that write to the server. They send four kinds of data about each service, which is one container of a workload:
-// its size (an Allocation), its usage, its memory setting (such as -Xmx), and its signals (events such as OOM kills). Each kind waits in
-// its own queue until the server has taken it. The server evaluates a signal at once, so the size of its service is always written first.
+// This file has the loops that write to the server. All data is about a service, which is one container of a workload. Each kind of data
+// has its own queue and its own loop, and stays queued until the server has taken it:
+//   - Sizes (Allocations) wait in s.unsent, for sendSizes. That queue keeps only the newest size of each service.
+//   - Usage waits in s.usage, for sendUsage.
+//   - Memory settings, such as -Xmx, wait in s.unsentSettings, for sendSettings.
+//   - Signals about a shortage of CPU wait in s.cpuSignals, for sendCPUSignals.
+//   - All other signals, which are events such as OOM kills, wait in s.signals, for sendSignals.
+//
+// The server evaluates a signal at once, and needs the size and the setting of its service for that. So sendSignals does not wait for the
+// other loops. It writes the queued setting and size itself, and then the signal. Two loops may therefore be writing sizes of one service
+// at the same time, which acknowledgeLocked allows for.
 
 const (
 	sizesInterval  = 250 * time.Millisecond // how often most loops look at their queue
@@ -151,10 +159,11 @@ func (s *source) acknowledge(batch []*tidemarkv1.Allocation, rejected ingest.Rej
 
 // acknowledgeLocked takes a size that was sent off the queue, unless a newer one has replaced it there.
 //
-// In two cases the server may not regard the service's current size as its newest, so the current size is queued again. In the first case,
-// the sent size had a change time. That time is from another clock than the server's, and may sort before a stored size. In the second
-// case, the service is no longer in the queue, because the loop for signals has sent a size of it meanwhile. The size that is acknowledged
-// here may be older, and yet have arrived later.
+// In two cases, the size that the server takes for the newest may not be the current one (set.previous). The current size is then queued
+// again:
+//   - The sent size had a ChangeTime. That time is not from the server's clock, and may sort before a size that is stored already.
+//   - The queue has no size of the service any more (queued is nil). So the other loop has sent one meanwhile. The size that is
+//     acknowledged here may be the older of the two, and yet have reached the server later.
 func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 	name := sent.GetService()
 	queued := s.unsent[name]
@@ -165,8 +174,9 @@ func (s *source) acknowledgeLocked(sent *tidemarkv1.Allocation) {
 	if set := s.sets[setOf(sent)]; set != nil && set.previous(name) != nil && (queued == nil || sent.GetChangeTime() != nil) {
 		repeat := proto.CloneOf(set.previous(name))
 		if queued == sent {
-			// The origin says who chose the size, such as a person. Repeating it cannot count as a second change, because the server stores
-			// the repeat only if the first report has not become its newest size.
+			// The origin says who chose the size, such as a person. The repeat keeps it, in case the first report was sorted before a
+			// stored size. That cannot count as a second change: if the first report did become the newest size, the server does not store
+			// the repeat.
 			repeat.Origin = sent.GetOrigin()
 		}
 		s.unsent[name] = repeat
@@ -283,9 +293,11 @@ func (s *source) nextSignals() (map[*signal]model.Sample, []*tidemarkv1.Allocati
 
 // isUselessLocked reports whether a signal should be dropped. That is so if no service has appeared for it within ownerTimeout.
 //
-// It is also so for an OOM kill, or an exit for lack of memory, whose limit nobody knows: the pod was resized after the event but before
-// the source first saw the pod, and the server had no size of the service either. The server would count such a signal at a later limit
-// than the one at which it happened.
+// It is also so for an OOM kill, or an exit for lack of memory, whose limit nobody knows. The server would count such a signal at a later
+// limit than the one at which it happened. The limit is unknown if all of this is true:
+//   - The source has found no limit for the event (signal.value is 0).
+//   - The server had no size of the service when the source started (wasStored is false).
+//   - The event is older than the first limit that the source knows of the pod. The pod was resized in between.
 func (s *source) isUselessLocked(signal *signal) bool {
 	r := signal.replica
 	known := s.serviceOfLocked(r, signal.container)
@@ -303,6 +315,7 @@ func (s *source) isUselessLocked(signal *signal) bool {
 
 // awaitsCgroupLocked reports whether an OOM kill should wait for a scrape of its pod's cgroup, which tells the limit that was in force.
 func (s *source) awaitsCgroupLocked(signal *signal) bool {
+	// There is no wait if the limit is decided, if a scrape has read the cgroup since the kill was seen, or if the time is up.
 	if signal.undecidedRun == nil || signal.replica.limits.checked.After(signal.seen) || time.Since(signal.seen) > cgroupTimeout {
 		return false
 	}

@@ -18,8 +18,14 @@ import (
 // container has the name that --service-name gives the workload, such as prod/web, and a sidecar adds its own name, as in prod/web:proxy.
 // What the source reports of a service is an Allocation: its size, its workload and its labels.
 //
-// That takes two steps. A workload that has changed is first named, which puts it into the service set of that name and marks the set as
-// stale. The services of each stale set are then computed again, and queued for the server if they differ.
+// A service set holds the services that share one name, here prod/web and prod/web:proxy. refreshLocked updates them in two steps:
+//  1. Each workload that informers have marked in cluster.changed is named (nameLocked). That puts it into the service set of its name, and
+//     marks the set in s.stale.
+//  2. The services of each stale set are computed again (updateSetLocked). Those that differ or are gone are queued in s.unsent.
+//
+// A workload or a set that is not ready keeps its mark, and the next call tries again. Both steps wait for the informers to sync. Step 1
+// also waits for the next pod of a custom resource (awaitsReplacementLocked). Step 2 also waits for the first usage after the source's
+// start (awaitsUsageLocked), and briefly for optional watches that lag (awaitsWatchesLocked).
 
 const (
 	// replacementGrace is how long a custom resource may be without pods before it counts as deleted.
@@ -48,9 +54,10 @@ type service struct {
 	changed    time.Time              // when the allocation was last replaced by a different one
 	wasStored  bool                   // the server had it when the source started
 	isReported bool                   // the allocation is from the cluster, not from the server
-	// template is what the pod template said when the pods were last in line with it, separately for CPU and memory. They are in line if
-	// they have the template's amounts, or those that Tidemark's agent has noted for new pods in an annotation. Until that happens, it is
-	// what the template said at the first report. If the present template differs, it has been edited since.
+	// template is what the pod template said when the pods last matched it, separately for CPU and memory. Pods match if they have the
+	// template's amounts, or those that Tidemark's agent has noted for new pods in an annotation. It starts as the template of the first
+	// report. If a person edits the template from 1 core to 2, declared is 2 at once, but template stays 1 until the pods have 2. That
+	// difference shows that the pods' new size comes from an edit.
 	template kube.Resources
 	declared kube.Resources // what the template said at the last update
 	setting  *model.Setting // the memory that its program is configured to use, such as -Xmx, as last queued; or nil
@@ -184,7 +191,7 @@ func (s *source) awaitsUsageLocked(name string) bool {
 	for ref := range set.workloads {
 		for _, r := range s.cluster.liveReplicas(ref) {
 			if k := s.cluster.kubelets[r.node]; len(r.containers) > 1 && r.node != "" && (k == nil || k.took == 0) {
-				return true
+				return true // The pod's node has not been scraped yet.
 			}
 		}
 	}
@@ -258,6 +265,7 @@ func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict st
 	// These are the pods and the number of replicas by node pool. The key "" stands for the whole workload.
 	parts, replicas := s.cluster.partsOf(w.Ref, set.split), placement.Replicas(set.split, name, set.previous)
 	replicas[""], exists, isFinal = w.Replicas, map[string]bool{}, true
+	// inPool returns a copy of the workload that has the pods, labels and team settings of one pool.
 	inPool := func(pool string) *kube.Workload {
 		declared := *w
 		declared.Replicas = replicas[pool]
@@ -268,6 +276,7 @@ func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict st
 		return withPods
 	}
 	whole := inPool("")
+	// There is one allocation for each container. If a DaemonSet is split, each container also has one for each pool.
 	for _, a := range whole.AllocationsByPool(name, set.previous, set.split, inPool) {
 		poolPart := parts[poolOfService(a)]
 		a.Conflict, a.Source = cmp.Or(conflict, a.GetConflict()), s.name
@@ -279,11 +288,12 @@ func (s *source) updateServicesLocked(name string, w *kube.Workload, conflict st
 	return exists, isFinal
 }
 
-// labelsLocked returns the labels of a workload's services.
-//
-// If the workload is a custom resource that the source cannot read, the only labels that it sees are Tidemark's own on the pods. So the
-// service keeps its other labels from the previous allocation. While there are no pods, or the watch of the resource is behind, it keeps
-// Tidemark's own too.
+// labelsLocked returns the labels of a workload's services. There are three cases:
+//   - A built-in workload has its own labels.
+//   - A custom resource that the source can read has its own labels, added to those that were found on its pods.
+//   - Of any other custom resource, the source sees only Tidemark's labels on the pods. So the service keeps its other labels from the
+//     previous allocation, if that was for the same workload. It keeps Tidemark's labels too while there are no pods, or while the watch of
+//     the resource is behind. Labels that the source derives itself are never kept.
 func (s *source) labelsLocked(w *kube.Workload, previous *tidemarkv1.Allocation) map[string]string {
 	if !s.names[w.Ref].isCustom {
 		return model.UsableLabels(w.Labels)

@@ -16,6 +16,14 @@ import (
 // An engine is the program in a container, such as PostgreSQL or a JVM. Its setting is how much memory it is configured to use, such as
 // shared_buffers or -Xmx. The server needs the setting so that it recommends no less memory than that. This file chooses one setting for
 // each service (one container of a workload, with all its replicas), and sends it.
+//
+// A setting takes three steps:
+//  1. replica.setting finds the value with which the engine in one pod is running.
+//  2. noteSettingLocked chooses among the pods, and queues the result in s.unsentSettings.
+//  3. sendSettings writes the queue. trySettings writes a service's setting earlier, just before a size or a signal of that service.
+//
+// In a setting, Bytes is the configured amount, and LimitBytes is the container's memory limit. FloorBytes is Bytes plus the engine's
+// overhead. BesideBytes is the private memory that was measured in addition, if the setting is for shared memory.
 
 // noteSettingLocked queues the setting of a service's engine, if the server has to be told. Where the replicas differ, an unknown setting
 // wins, and otherwise the one that needs the most memory. Nothing is queued if there is no replica, or while the watch of a ConfigMap or
@@ -23,8 +31,7 @@ import (
 func (s *source) noteSettingLocked(known *service, replicas []*replica) {
 	a := known.allocation
 	_, isSidecar := model.MainService(a.GetService(), a.GetWorkload())
-	// rank orders the settings of the replicas. 0 bytes mean that a setting is unknown, unless it is fixed. FloorBytes is the setting plus
-	// the engine's overhead.
+	// rank orders the settings of the replicas. An unknown setting ranks highest. It has 0 Bytes, and a mode other than fixed.
 	rank := func(s recommender.Setting) int64 {
 		if s.Bytes == 0 && s.Mode != recommender.SettingFixed {
 			return math.MaxInt64
@@ -91,17 +98,20 @@ type configured struct {
 	setting recommender.Setting
 }
 
-// setting returns the setting of a container's engine. A running engine keeps the value that its ConfigMap had when it started. So a lower
-// value in the ConfigMap counts only after the container has restarted. If the ConfigMap has changed since the start, and the source has
-// not seen the earlier value, the setting is unknown.
+// setting returns the setting of a container's engine. spec has what the configuration says now, but a running engine keeps the value that
+// its ConfigMap had when it started.
+//
+// Suppose that a container starts with 4Gi in its ConfigMap, and somebody changes that to 2Gi. If the source has seen the 4Gi, it has kept
+// them in state.configured, and returns 4Gi until the container restarts. If it has not seen them, the setting is unknown. A change to a
+// higher value than the one that was seen counts at once.
 func (r *replica) setting(container int, spec *engines.Spec) recommender.Setting {
 	run, state := r.containers[container].running, &r.states[container]
 	limit := kube.WithoutNudges(state.resources.MemoryLimit)
 	setting, before := spec.Setting(limit), state.configured
 	switch {
 	case run.id == "": // The container is down, and will start with the present setting.
-	// A ConfigMap has configured this same run before. The higher value counts, unless the earlier one merely followed the memory limit, or
-	// the present one is unknown.
+	// An earlier value is known for this run, and the higher of the two counts. There are two exceptions, in which the present value counts
+	// although it is lower: the earlier value merely followed the memory limit (SettingFollows), or the present one is unknown.
 	case before != nil && before.run == run.id:
 		if setting.Bytes > before.setting.Bytes {
 			before.setting = setting

@@ -16,13 +16,21 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file finds the size of each service (one container of a workload, with all its replicas), the time at which the size changed, and
-// its origin. The origin tells the server who chose the size: a person (OWNER), nobody, because new pods fell back to an unchanged template
-// (TEMPLATE), or the agent or somebody unknown (UNSPECIFIED). An Allocation is the report of a service to the server.
+// This file finds the size of each service (one container of a workload, with all its replicas), when that size changed, and who chose it.
+// withPodsLocked collects the pods from which the caller computes an Allocation, the report of a service to the server. setAllocationLocked
+// queues that report if it has changed, with its time (changeTime) and its origin (originOfSize).
 //
 // The agent is the part of Tidemark that resizes pods. It often leaves the pod template alone, and writes the size for new pods into an
-// annotation of the workload, which is called its note. Nudges are a few pages that it adds to memory to make the kubelet repeat a resize.
-// A service is asleep while it has no replicas but still exists.
+// annotation of the workload, which is called its note. So a container has up to three sizes: that of the template (declared), that of the
+// note (notedAmounts), and that which its pods really have (the Allocation).
+//
+// The origin follows from comparing them. Suppose that the template says 2 cores, the note says 1, and the pods have 1:
+//   - A person resizes the pods to 3 cores, or writes 3 into the template and new pods start with that. The origin is OWNER.
+//   - The note is removed, and new pods start with the 2 cores of the unchanged template. Nobody chose that. The origin is TEMPLATE.
+//   - The agent changes the pods or the template, or the cause is unknown. The origin is UNSPECIFIED.
+//
+// Nudges are a few pages that the agent adds to memory to make the kubelet repeat a resize. A service is asleep while it has no replicas
+// but still exists.
 
 // agentGrace is how long the agent has to resize a new pod before its size is reported.
 const agentGrace = time.Minute
@@ -30,8 +38,9 @@ const agentGrace = time.Minute
 // withPodsLocked returns a workload with its pods, or with those in one node pool. hasAll is false if a new pod was left out because the
 // agent is about to resize it.
 //
-// Without any pod, the workload gets a made-up one. While a pod is only being replaced, that has the sizes that were last reported. Before
-// the first pod and while the workload is asleep, it has the sizes that the next pod will get.
+// Sizes are computed from pods, so a workload without any pod gets a made-up one:
+//   - Before the first pod, and while the workload is asleep, the made-up pod has the sizes that the next real pod will get.
+//   - While a pod is only being replaced, or if the workload is a custom resource (top is nil), it has the sizes that were last reported.
 func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, poolPart *part) (_ *kube.Workload, hasAll bool) {
 	top, replicas := poolPart.top, poolPart.replicas
 	for _, r := range replicas {
@@ -68,8 +77,8 @@ func (s *source) withPodsLocked(w kube.Workload, set *serviceSet, poolPart *part
 			containers = append(containers, c)
 			delete(known, c.Name)
 		}
-		// The remaining services are not in the template. A container that a webhook injects never was, and stays. A container with a
-		// recorded template has been removed from it, and goes.
+		// The services that are left in known have no container in the template. If s.template is set, the container once was in the
+		// template and has been removed, so the service goes. Otherwise a webhook injects the container, and the service stays.
 		maps.DeleteFunc(known, func(_ string, s *service) bool { return s.template != kube.Resources{} })
 	}
 	for _, name := range slices.Sorted(maps.Keys(known)) {
@@ -197,8 +206,8 @@ func (s *source) setAllocationLocked(set *serviceSet, a *tidemarkv1.Allocation, 
 	known.allocation, known.isReported, known.declared = a, true, declared.Resources
 }
 
-// changeTime returns when the last pod got the new size. The present time would not do: the status may show a resize only together with the
-// next OOM kill, and the server counts no kill at a limit that is dated after the kill.
+// changeTime returns when the last pod got the new size. The present time would not do. A pod's status may show a resize only together with
+// the next OOM kill, so the new limit would be dated after that kill. The server would then not count the kill at the new limit.
 func (known *service) changeTime(replicas []*replica) *timestamppb.Timestamp {
 	var latest time.Time
 	for _, r := range replicas {
@@ -208,7 +217,8 @@ func (known *service) changeTime(replicas []*replica) *timestamppb.Timestamp {
 	switch {
 	case !latest.Before(earliest):
 		return timestamppb.New(latest)
-	// The previous report is about as recent as the resize: an OOM kill has changed a label, and the agent has resized the pod at once.
+	// The resize and the previous report are only seconds apart (slowResize). That happens if an OOM kill has changed a label, and the
+	// agent has resized the pod at once. The new size is dated just after that report.
 	case known.changed.Sub(latest) < slowResize && earliest.Before(time.Now()):
 		return timestamppb.New(earliest)
 	default:
@@ -254,6 +264,7 @@ func (c *controller) originOfSize(known *service, a *tidemarkv1.Allocation, repl
 
 // originOf tells who gave new pods their amounts of one resource.
 func (c *controller) originOf(known *service, a *tidemarkv1.Allocation, r size.Resource) tidemarkv1.SizeOrigin {
+	// known.template is what the template said when the pods last had its amounts or the note's. If template differs, it has been edited.
 	template, isFollowed := c.templateOf(a, r)
 	switch {
 	case !isFollowed, a.GetAsleep() && c.hasNoted(a, r): // The amounts are not from the template.

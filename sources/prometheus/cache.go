@@ -36,15 +36,14 @@ func valuesOf(matrix prommodel.Matrix) map[moment]float64 {
 	return values
 }
 
-// addPageCache computes the page cache, which is the memory in use besides resident memory. It removes two answers that serve only for
-// that: totalMemory, which includes all of the cache, and workingSetForCache, which has the working sets of the containers that lack
-// cAdvisor's series of active files.
+// addPageCache adds the page cache to use. For each container and step, that is its total memory minus its resident memory
+// (model.MetricMemory). It removes two answers that serve only for this: totalMemory, which includes all of the cache, and
+// workingSetForCache, which has the working sets of the containers that lack cAdvisor's series of active files.
 //
-// For a pod without persistent data, only the active part of the cache counts in two cases, so the working set takes the place of the
-// total. The first case is that the series of active files is missing. Shared memory is then hidden in this amount, and cannot be
-// reclaimed. So the recommender leaves room for the amount even if the pod has no data to cache, and inactive cache would inflate the size.
-// The second case is that an autoscaler scales by memory, since that reads the working set. This function asks for the working sets of
-// those autoscaled pods.
+// For a pod without persistent data, the working set takes the place of the total in two cases, so that only the active cache counts:
+//   - The series of active files is missing. The result then includes shared memory, which cannot be reclaimed. So the recommender leaves
+//     room for the result although the pod has no data to cache, and inactive cache would inflate the size.
+//   - An autoscaler scales by memory, and so reads the working set. This function first asks for the working sets of those pods.
 func (r *usageReader) addPageCache(ctx context.Context, f *fleet, use map[string]prommodel.Matrix, span promapi.Range, scrape scrapeInterval) error {
 	scrape = cmp.Or(scrape, scrapeInterval(time.Minute)) // The interval is 0 if it is unknown.
 	query := map[string]string{workingSetForCache: gauges{scrape, span.Step}.highest(workingSet)}
@@ -103,9 +102,10 @@ const gapInterval = 6 * time.Hour
 // normally says that. But if another source, such as the one that reads Kubernetes directly, reports a service's sizes, that source also
 // sets the labels, and this one can only write samples.
 //
-// The answers workingSetForCache and unknownThrottling have a series for each container that lacks the one or the other measurement. gaps
-// removes the latter from use, and has to be called before addPageCache removes the former. The caller calls stored once the samples are
-// stored, so that they are not sent again for gapInterval.
+// The answer workingSetForCache has a series for each container whose shared memory is unknown. addPageCache removes that answer, so gaps
+// has to be called first. The answer unknownThrottling has a series for each container whose throttling is unknown, and gaps removes it.
+//
+// The caller calls stored once the samples are stored, so that they are not sent again for gapInterval.
 func (r *usageReader) gaps(f *fleet, use map[string]prommodel.Matrix, to time.Time) (samples []model.Sample, stored func()) {
 	due := map[gap]bool{}
 	for answer, metric := range map[string]string{workingSetForCache: model.MetricSharedUnknown, unknownThrottling: model.MetricThrottlingUnknown} {

@@ -17,13 +17,23 @@ import (
 )
 
 // This file decides which service each container in Prometheus belongs to. A service is one container of one workload, with all its
-// replicas, and its name comes from --service-name. That takes care in three cases: several workloads may get the same name, which is a
-// conflict; a workload may have been replaced by another one of the same service name; and another source, usually the Kubernetes source,
-// may report the same service. In the last case, this source leaves the present sizes and OOM kills to the other one.
+// replicas. A fleet is the workloads that Prometheus shows between two times. It is either the present one, or a past one (isHistory) that
+// the import reads to give the services a history.
 //
-// A fleet is the workloads that Prometheus shows between two times, either now or in the past. The import reads past fleets, to give the
-// services a history. A size is a stored record of a service: its requests, limits, replicas and labels from some time on. A component is a
-// process that reports its status to the server, such as another source.
+// assign fills in the services of a fleet, in these steps:
+//  1. It names each workload by --service-name.
+//  2. It gives workloads without pods their stored sizes (addPodsFromStoredSizesLocked).
+//  3. It chooses one workload for each name (resolveLocked). If several compete for a name, that is a conflict.
+//  4. It adds the services of the chosen workload, and maps the containers of its pods to them (addServicesLocked).
+//  5. In a past fleet, it also maps the containers of workloads that had the name earlier (addPredecessors).
+//
+// Another source, usually the Kubernetes source, may have stored a service of the same name. While that source is responsible for the
+// service, the service is foreign (isForeign). If both sources mean the same workload, the service is also shared (isShared): this source
+// then leaves the present sizes and OOM kills to the other one. If they mean different workloads, that is a conflict too.
+//
+// The rest of the catalog remembers the newest size of each service. A size (model.Service) is a stored record of the requests, limits,
+// replicas and labels from some time on. A deletion is stored as a size whose Exists method returns false. A component is a process that
+// reports its status to the server, such as another source.
 
 const (
 	// maxOutage is how long Prometheus may have no series of a cluster before its workloads give up their names to those of other clusters.
@@ -227,8 +237,9 @@ func (c *catalog) isForeignLocked(s model.Service) bool {
 		return time.Since(s.Time) < deletionDelay
 	case !owner.GetStopped():
 		return true
-	// The other source has stopped. If it read Prometheus, it was probably this very source under an earlier URL, so its services are taken
-	// over, unless they are in a conflict. Only the Kubernetes source reports the UIDs of workloads, and it keeps its services.
+	// The other source has stopped. If it is the Kubernetes source, which alone reports the UIDs of workloads, it keeps its services.
+	// Otherwise it read Prometheus, and was probably this very source under an earlier URL. So its services are taken over, unless they are
+	// in a conflict.
 	default:
 		return s.Workload.GetUid() != "" || s.Conflict != ""
 	}
@@ -304,6 +315,7 @@ func (c *catalog) addPodsFromStoredSizesLocked(f *fleet) {
 		}
 	}
 	for w, services := range stored {
+		// The workload has no live pods, so w.Pods[0] has ended. Keep that pod if it tells more than the stored sizes.
 		if len(w.Pods) > 0 && slices.ContainsFunc(services, func(s model.Service) bool { return !s.Asleep || w.Pods[0].Created.After(s.Time) }) {
 			continue
 		}
@@ -317,9 +329,12 @@ func (c *catalog) addPodsFromStoredSizesLocked(f *fleet) {
 	}
 }
 
-// resolveLocked returns the workload that gets a name, if any, and a description of the conflict if other candidates have that name too. In
-// a past fleet, the choice follows the workload that has the name today. Otherwise it follows the Kubernetes source, if that reports the
-// service, and else kube.Resolve chooses among the workloads that exist.
+// resolveLocked returns the workload that gets a name, if any, and a description of the conflict if other candidates have that name too.
+// The first of these cases decides:
+//   - The fleet is a past one, and the name is in use today. The choice follows the workload that has the name today.
+//   - The Kubernetes source reports the service for one of the candidates. That candidate is chosen.
+//   - The stored service is in a conflict, and its cluster has lately vanished from Prometheus. No workload is chosen.
+//   - Otherwise kube.Resolve chooses. Deleted workloads are candidates only if no other is left.
 func (c *catalog) resolveLocked(f *fleet, name string, candidates []*kube.Workload) (chosen *kube.Workload, conflict string) {
 	only := func(keep func(*kube.Workload) bool) []*kube.Workload {
 		return slices.DeleteFunc(slices.Clone(candidates), func(w *kube.Workload) bool { return !keep(w) })
@@ -369,7 +384,8 @@ func (c *catalog) previousLocked(name string) *tidemarkv1.Allocation {
 func (c *catalog) addServicesLocked(f *fleet, name string, w *workload, conflict string) {
 	stored := c.sizes[name]
 	// Another source may have stored this name. If that is for the same workload (shared), this source only adds usage. If it is for a
-	// different workload, the two sources are in conflict, and reporter is the source that has found that.
+	// different workload, the two sources are in conflict, and reporter is the source that has found the conflict. A service that the other
+	// source has deleted still takes the name if it was for this same workload.
 	isTaken := stored.Exists() || isShared(stored, w)
 	hasOtherSource := c.isForeignLocked(stored) && isTaken
 	reporter := ""
@@ -460,9 +476,9 @@ func (f *fleet) attribute(id podID, containers []kube.Container, main *service) 
 	}
 }
 
-// isShared reports whether a service that another source has stored is for this very workload, so that the two sources do not conflict. If
-// the other source reads Prometheus too, the two count as watching the same cluster only if they give it the same name. A stored workload
-// with a UID is from the Kubernetes source.
+// isShared reports whether a service that another source has stored is for this very workload, so that the two sources do not conflict.
+// Both must name the same workload. That is enough if the other source is the Kubernetes source, whose workloads have a UID. If it reads
+// Prometheus too, both must also give the cluster the same name. A stored service that names no workload counts as shared.
 func isShared(stored model.Service, w *workload) bool {
 	sameCluster := w.Cluster != "" && w.Cluster == stored.Workload.GetCluster()
 	if stored.Workload == nil {

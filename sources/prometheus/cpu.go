@@ -25,11 +25,13 @@ const (
 	cpuOfFirstSample = "CPU usage of new containers"
 )
 
-// cpuValues fills in the placeholders that depend on the scrape interval, and $cpu, which is the counter of CPU usage.
-//
-// $minute is a window whose samples span about a minute. $recent has at least one sample of each running container, and $lookback has a
-// few. $slot is a slot, or $recent if that is longer, and $whole is a slot plus $lookback. $shortest is the least age in seconds by which a
-// first sample is divided, so that a very young container does not get an absurd rate.
+// cpuValues fills in the placeholders that depend on the scrape interval, and $cpu, which is the counter of CPU usage:
+//   - $minute is a window whose samples span about a minute.
+//   - $recent is a window with at least one sample of each running container.
+//   - $lookback is a window with a few samples.
+//   - $slot is ten minutes, or $recent if that is longer.
+//   - $whole is ten minutes plus $lookback.
+//   - $shortest is the least age in seconds by which a first sample is divided, so that a very young container does not get an absurd rate.
 func cpuValues(scrape scrapeInterval) *strings.Replacer {
 	return strings.NewReplacer(
 		"$cpu", "container_cpu_usage_seconds_total{$real}", "$minute", promDuration(time.Minute+min(time.Duration(scrape), 30*time.Second)),
@@ -39,10 +41,14 @@ func cpuValues(scrape scrapeInterval) *strings.Replacer {
 	)
 }
 
-// cpuQuery returns a query for the CPU usage of the last minute, or of the last scrape if the minute has fewer than two samples.
+// cpuQuery returns a query for the present CPU usage. Each container gets the first of these four values that exists for it:
+//  1. The rate of the last minute.
+//  2. The rate between its last two samples, if the minute has fewer than two.
+//  3. Its only sample, divided by the time since its last termination, which is when it started again.
+//  4. Its only sample, divided by the age of its pod.
 func cpuQuery(scrape scrapeInterval) string {
-	// A container with only one sample has no rate. That sample is all that it has used since it started, so it is divided by the
-	// container's age. The container started at its last termination, or else after its pod was created.
+	// first selects the containers with only one sample. They have no rate, but that sample is all that they have used since they started.
+	// For example, 45 seconds of CPU at an age of 90 seconds are 0.5 cores.
 	const first = `max by ($container) (last_over_time($cpu[$recent]) and count_over_time($cpu[$lookback]) == 1)`
 	return cpuValues(scrape).Replace(`max by ($container) (rate($cpu[$minute]))
 		or max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$recent]))
@@ -70,9 +76,12 @@ func lastTermination(window string) string {
 	return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_last_terminated_timestamp["+window+"])") + " > 0)"
 }
 
-// cpuHistoryQueries returns the queries for the CPU usage of whole slots: queries for all pods, and ofStarts for the pods in which a
-// container has started. Their subqueries read each series by itself, because an aggregation or a join at each step of a subquery would
-// cost Prometheus ten times as much.
+// cpuHistoryQueries returns the queries for the CPU usage of whole slots, which completeCPU combines. queries are for all pods, and yield
+// the mean and the peak of each slot. ofStarts are only for the pods in which a container has started. They yield the usage while a new
+// container ran (cpuOfShort) and, if scrapes are rare, the usage up to its first sample (cpuOfFirstSample).
+//
+// The subqueries read each series by itself, because an aggregation or a join at each step of a subquery would cost Prometheus ten times as
+// much.
 func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]string) {
 	queries = map[string]string{
 		model.MetricCPU: `max by ($container) (rate($cpu[$step]))`,
@@ -89,7 +98,8 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 	}
 	if scrape.isSlow() {
 		queries[cpuPeak] = `max by ($container) (max_over_time(irate($cpu[$lookback])[$step:1m]))`
-		// As in cpuQuery, a first sample is divided by the age that the container had then.
+		// As in cpuQuery, a first sample is divided by the age that the container had then. scraped is the time of that sample. The age is
+		// counted from the container's last termination, or else from the creation of its pod.
 		const scraped = `min by ($container) (min_over_time((time() * (count_over_time($cpu[$lookback]) == 1))[$step:1m]))`
 		ofStarts[cpuOfFirstSample] = `max by ($container) (min_over_time($cpu[$step]) unless last_over_time($cpu[$lookback] offset $step))
 			/ clamp_min(` + scraped + ` - ` + lastTermination("$whole") + `
@@ -104,10 +114,12 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 }
 
 // completeCPU corrects the CPU usage of a replica that ran for only a part of a slot, and reports whether it ran at all. used has the
-// replica's values by query. Its rate is averaged over the whole slot, which would make a run of two minutes five times too small.
+// replica's values by query. If a replica used 1 core for two of the ten minutes, its mean is 0.2 and its cpuOfShort is 1. The mean is then
+// corrected to 1.
 //
-// older is the number of replicas that have not just started. If there are any, a replica that ran for less than half of the slot is not
-// corrected, because it shows only its start. The view in ClickHouse that makes slots from samples leaves such a replica out too.
+// older is the number of the service's replicas that have not just started. If there are any, a replica that ran for less than half of the
+// slot, like that one, keeps its low mean, because it shows only its start. The view in ClickHouse that makes slots from samples leaves
+// such a replica out too.
 func completeCPU(used map[string]float64, older int) bool {
 	mean, hasMean := used[model.MetricCPU]
 	peak, hasPeak := used[cpuPeak]

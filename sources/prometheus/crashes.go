@@ -29,15 +29,17 @@ const (
 // crashQueries returns queries, for steps of a minute, for the containers that have crashed within the step. The values of times are the
 // times of the crashes, and those of exitCodes are their exit codes.
 func crashQueries() (times map[string]string, exitCodes string) {
+	// at returns a query for the latest value of a series of each container's status. withInit includes the series of init containers.
 	at := func(selector, offset string) string {
 		return "max by ($container) (" + withInit("last_over_time(kube_pod_container_status_"+selector+"[$window]"+offset+")") + ")"
 	}
 	const before = " offset 1m"
 	terminated := at("last_terminated_timestamp", "")
-	// For a window after an OOM kill, the series of the crash before it is still there.
+	// crashed selects the containers whose last termination was a crash. If a crash is followed by an OOM kill, the window still has the
+	// series of both reasons. So containers whose present reason is not a crash (otherEnd) are taken out.
 	otherEnd := withInit(fmt.Sprintf("kube_pod_container_status_last_terminated_reason{reason!~%q}", anyOf(kube.CrashReasons)))
 	crashed := fmt.Sprintf("(%s == 1 unless max by ($container) (%s) == 1)", at("last_terminated_reason{"+crashReasons+"}", ""), otherEnd)
-	// The time of the last termination is recent, and differs from the one that was shown a minute before.
+	// dated selects a crash whose time is less than a day ago (maxKillAge), and is new: the step before showed another time, or none.
 	dated := fmt.Sprintf("((%[1]s > time() - %[2]g unless %[1]s == %[3]s) and %[4]s)",
 		terminated, maxKillAge.Seconds(), at("last_terminated_timestamp", before), crashed)
 	// `time() + 0 * (...)` gives the time of the step to each container whose restart counter has risen.

@@ -40,9 +40,11 @@ func (c *cursor) advance(to time.Time) {
 // catchUp calls read for one round after another, until the cursor is near the present. read must advance the cursor. History is stored in
 // slots of ten minutes, so each round covers whole slots.
 //
-// A round that fails may be too much for Prometheus, so the next one is half as long. After some successes the length is doubled again,
-// because one hour with many pods says little about the others. If the longer round fails at once, Prometheus probably can never answer
-// that much, and the next attempt waits for twice as many successes.
+// The length of the rounds changes in these ways:
+//   - A round that fails may be too much for Prometheus, so the next one is half as long, such as three hours instead of six.
+//   - After four successes in a row (widenAt), the length is doubled again, because one hour with many pods says little about the others.
+//   - If the first doubled round fails, Prometheus probably can never answer that much. The next doubling then waits for 8 successes, the
+//     one after that for 16, and so on. If a doubled round succeeds, the number is four again.
 //
 // If a round fails right after one that has succeeded, catchUp retries at once with the shorter length. It does not return that error,
 // because the caller pauses after each error.
@@ -83,7 +85,8 @@ func (c *cursor) finish(ctx context.Context, poll func(context.Context) error) e
 	for {
 		read, length := c.read, c.atOnce
 		err := poll(ctx)
-		// Within one poll, rounds may grow and then shrink again. So a poll that has advanced and ends below the longest length counts too.
+		// Comparing the lengths before and after is not enough: within one poll, rounds may grow and then shrink back to the same length.
+		// So finish also tries again if the poll has advanced the cursor, and the length is below the longest.
 		isShorter := c.atOnce < length || (c.read.After(read) && c.atOnce < c.longest)
 		if err == nil || ctx.Err() != nil || !isShorter {
 			return err

@@ -22,8 +22,13 @@ import (
 // memory they are configured to use. Some also count refusals: requests that they reject for lack of memory, without being OOM-killed. The
 // description of each engine has the queries for both.
 //
-// A service is one container of a workload. A fleet is a snapshot of all workloads and pods, which maps containers to services. Each
-// refusal is written as a signal, a sample that reports the event to Tidemark's server.
+// For each engine, readEngine runs those queries and then takes three steps:
+//  1. readMemoryOutsideSetting measures the memory that the engine uses in addition to its setting.
+//  2. saveSettings stores one setting for each service, together with that amount.
+//  3. refusals turns each rise of a counter into a signal, which is a sample that reports the event to Tidemark's server.
+//
+// A service is one container of a workload. A fleet is a snapshot of all workloads and pods, which maps containers to services. A series
+// often comes from an exporter beside the engine, so engineOf finds the container that it is about.
 
 // refusalBackfill is how far back refusals are read at the start, or after an outage.
 const refusalBackfill = time.Hour
@@ -90,7 +95,8 @@ func (r *engineReader) readEngine(ctx context.Context, f *fleet, engine *engines
 	}
 	if len(engine.RefusalQueries) > 0 { // A refusal shows as a rise of a counter, so this takes a range of values.
 		length := now.Sub(later(r.read[engine], now.Add(-refusalBackfill)))
-		// The step is rounded up to whole intervals, and the length to whole steps.
+		// The range is divided into at most about mostSteps steps. The step is rounded up to whole intervals, and the length to whole
+		// steps.
 		span.Step = (length/mostSteps + r.Interval - 1).Truncate(r.Interval)
 		span.Start = now.Add(-(length + span.Step - 1).Truncate(span.Step))
 	}
@@ -123,11 +129,12 @@ func queryName(engine *engines.Engine, i int) string {
 }
 
 // readMemoryOutsideSetting returns, by service, the most memory that a replica has used in addition to its engine's setting. That is the
-// replica's private memory, less the part of the setting that is in use and is private too, such as the filled part of a heap.
-//
-// If the setting is for shared memory, the result is the peak of private memory since the last read. Otherwise it is the difference of two
-// series that are scraped at different times. So it is computed only for the present, and from the lowest memory of the last minutes, or
-// else a heap that has just shrunk would count as memory outside the setting.
+// replica's private memory (rss), minus the private memory that belongs to the setting (filled). There are two cases:
+//   - The setting is for private memory, such as the heap of a JVM. With 3Gi of private memory and 2Gi of filled heap, the result is 1Gi.
+//     The two series are scraped at different times, so a heap that has just shrunk would count as memory outside the setting. To avoid
+//     that, the result is computed only for the present, and from the lowest private memory of the last five minutes.
+//   - The setting is for shared memory (engine.Shared). Nothing is subtracted, and the result is the peak of private memory since the last
+//     read.
 func (r *engineReader) readMemoryOutsideSetting(ctx context.Context, f *fleet, engine *engines.Engine, settings prommodel.Matrix, now time.Time) (map[string]int64, error) {
 	const name, recent = "memory beside settings", 5 * time.Minute
 	if len(settings) == 0 {
@@ -220,8 +227,10 @@ func (r *engineReader) saveSettings(
 	return r.saveErr
 }
 
-// refusals returns a signal for each step in which a counter of refusals has risen. Some counters are absent until their first
-// refusal, so one that appears has risen too if the exporter answered in the step before.
+// refusals returns a signal for each step in which a counter of refusals has risen. A counter above 0 has risen in two cases:
+//   - Its value differs from the one before (hasChanged). A lower value means that it was reset, and has counted again since.
+//   - It is new (hasAppeared). Some counters are absent until their first refusal. But a counter is also absent while its exporter is down,
+//     so this counts only if the exporter showed the setting in the step before.
 func (r *engineReader) refusals(f *fleet, engine *engines.Engine, counters, settings prommodel.Matrix, span promapi.Range) (signals []model.Sample) {
 	type count struct {
 		moment
@@ -255,9 +264,9 @@ func (r *engineReader) refusals(f *fleet, engine *engines.Engine, counters, sett
 	return signals
 }
 
-// limitAt returns the value of the signal for a refusal: the memory limit of the container, or 1 if that is uncertain. It is uncertain soon
-// after a resize, since the refusal may have happened under the previous limit, or before the engine's setting could follow the new one.
-// The server then counts the refusal at the lower limit.
+// limitAt returns the value of the signal for a refusal: the memory limit of the container, or 1 if that is uncertain. The limit is
+// uncertain for two polls and one scrape of kube-state-metrics after a resize. The refusal may then have happened under the previous limit,
+// or before the engine's setting could follow the new one. Given 1, the server counts the refusal at the lower limit.
 func (r *engineReader) limitAt(id containerID, refused time.Time) float64 {
 	certainFrom := r.limits[id].since.Add(2*r.Interval + time.Duration(r.kubeState.last()))
 	if r.limits[id].limit == 0 || refused.Before(certainFrom) {

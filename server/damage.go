@@ -17,9 +17,13 @@ import (
 )
 
 // ClickHouse stores a table in parts. When it finds a broken part, it detaches the part, and those rows are missing from then on. If they
-// held sizes or signals, such as an OOM kill, a scale-down could take away memory that a service needs. This file shows broken parts in the
-// status, and blocks scale-downs for three minutes, in which the sources can repeat their reports. Sources are the programs that report
-// sizes and usage.
+// held sizes or signals, such as an OOM kill, a scale-down could take away memory that a service needs. So checkDamage reacts in two ways:
+//
+//   - It shows every broken part in the status, until somebody deletes that part.
+//   - For new broken parts in a table of sizes or signals, it also blocks all scale-downs for three minutes. In that time the sources,
+//     which are the programs that report sizes and usage, can repeat their reports.
+//
+// No timer ends the block. The loop in followFiles calls blockScaleDowns every second, and the first call after holdUntil can lift it.
 
 // damageInterval is how soon the status shows that broken parts were deleted, or that a restart of ClickHouse has found new ones.
 const damageInterval = 10 * time.Second
@@ -85,8 +89,12 @@ func (s *Server) recheckDamage(ctx context.Context) bool {
 	return s.checkDamage(ctx) == nil && !s.hasProblem("broken parts") // checkHealth reports outages
 }
 
-// blockScaleDowns blocks all scale-downs for a reason, and reports whether that changes the block. An empty reason lifts the block, unless
-// the wait after a loss of data is not over, or another server (a rival) may be using the same tables.
+// blockScaleDowns sets the one reason for which the worker blocks all scale-downs, and reports whether that changes the block. It takes the
+// first of these that applies, and lifts the block if none does:
+//
+//  1. The caller's reason, why, unless it is empty.
+//  2. dataLost, until holdUntil.
+//  3. The reason from s.rivals, while another server may be using the same tables.
 func (s *Server) blockScaleDowns(why recommender.Reason) (changed bool) {
 	s.damage.mu.Lock()
 	defer s.damage.mu.Unlock()

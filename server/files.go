@@ -18,8 +18,14 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/queue"
 )
 
-// This file reloads the server's files while it runs. A hold stops all changes of size. The policy file can set one, and so can the mere
-// existence of the hold file (--hold-file).
+// This file reloads the server's files while it runs: the policy file, the tokens and the certificate. The same loop, followFiles, updates
+// two safety stops every second:
+//
+//   - A hold stops all changes of size, including raises. The policy file can set one, and so can the mere existence of the hold file
+//     (--hold-file). s.written has the policies as the file gives them, and s.held is a copy with a hold. s.policies, which evaluations
+//     use, points to s.held while the hold file exists, and otherwise to s.written.
+//   - A block stops only scale-downs. It applies while one of the files has an error, and when the leader has been without its Lease for
+//     longer than leaseGrace. updateBlock adds the causes that are found elsewhere, such as a ClickHouse replica that lags.
 
 const (
 	// filesInterval is how soon a changed file is read.
@@ -124,8 +130,11 @@ type policyReloader struct {
 	problem  error       // what the status shows; a parse error only once its content was read twice
 }
 
-// reload puts a changed policy file into force once two reads in a row have returned the same content. A file that is still being written
-// often parses too, and would apply half of the policies. A file that sets a hold is put into force at the first read.
+// reload puts a changed policy file into force, and returns the problem that the status should show. It is called every second.
+//
+// A file that is still being written often parses too, and would apply half of the policies. So the first read of new content only parses
+// it. If the second read finds the same content, its policies take effect, or its parse error is shown. The exception is a valid file that
+// sets a hold, which takes effect at the first read.
 func (r *policyReloader) reload(s *Server) error {
 	if s.config.Policy == "" {
 		return nil

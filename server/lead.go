@@ -22,12 +22,17 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// This file is the work of the leader, which is the one server that evaluates services. It loads the state from ClickHouse, starts the
-// workers, and runs the loops that notice changes in the tables, such as a new size.
+// This file is the work of the leader, which is the one server that evaluates services. To evaluate a service is to compute its
+// recommendation. The leader keeps the latest recommendation of each service in memory, in s.state. The function lead does three things:
 //
-// The state (s.state) is the latest recommendation of each service, in memory. A signal is an event that needs a quick answer, such as an
-// OOM kill. The brake limits how many services may scale down within an hour. A hold stops all changes of a service. The turn is the right
-// to scale down, which only one of several servers on the same tables has.
+//  1. It calls load, which fills s.state from ClickHouse and puts every service into the queue.
+//  2. It starts the workers, which take services from the queue and evaluate them.
+//  3. It starts the background loops. Most of them notice a change, and then enqueue services or update the status. A loop with `every`
+//     runs at each interval. A loop with s.poll runs only if its tables have changed.
+//
+// The main loop is followServices, which reads the table of sizes. A row of that table (model.Service) has the requests, replicas and
+// labels of a service, or says that the service is gone. readServices compares each row with s.state, and enqueues the service if they
+// differ.
 
 const (
 	servicesInterval = 3 * time.Second  // how soon a new size or a new service is noticed
@@ -116,11 +121,13 @@ func (s *Server) saveTotals(ctx context.Context) {
 	}
 }
 
-// load reads all recommendations and services, and enqueues the services, those with recent signals first. It waits until ClickHouse
-// answers. It returns the time of the newest size that it has read.
+// load prepares the server to lead, and returns the time of the newest size that it has read. Its steps are:
 //
-// It first reads everything, and starts over if a read fails. Then it fills the state, and withdraws the stored changes that are no longer
-// allowed. Last it fills the queue.
+//  1. Read the recommendations, the sizes, and the last hour's signals and scale-downs. A signal is an event that needs a quick answer,
+//     such as an OOM kill. If a read fails, start over until ClickHouse answers.
+//  2. Fill s.state.
+//  3. Withdraw the stored changes that are no longer allowed, before any agent can see them.
+//  4. Enqueue the services that have a signal, and then all services.
 func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	var saved []model.Record
 	var services []model.Service
@@ -174,22 +181,24 @@ func (s *Server) load(ctx context.Context) (newest time.Time, err error) {
 	if err := s.worker.RetryOutages(ctx, func() error { return s.completeRescues(ctx) }); err != nil && ctx.Err() == nil {
 		s.log.Warn("it is unknown whether the causes of the latest rescues are stored", "error", err)
 	}
+	// The brake limits how many services may scale down within an hour, so it starts with the scale-downs of the last hour.
 	s.worker.Brake = worker.NewBrake(s.config.brakeShare(), lowered)
 	if s.ingest != nil {
 		s.ingest.RememberSizes(services)
 	}
 	newest = s.noteServices(ctx, s.state.Epoch(), services)
-	s.worker.EnforceHolds()
-	s.markSizesUnconfirmed(services, restored)
-	if err := s.loadOverrides(ctx); err != nil {
+	s.worker.EnforceHolds()                      // Withdraw changes while all of them, or all scale-downs, are stopped.
+	s.markSizesUnconfirmed(services, restored)   // After a restore, a service is not changed until its size is confirmed.
+	if err := s.loadOverrides(ctx); err != nil { // Apply the sizes that people have frozen or set.
 		return newest, err
 	}
+	// Of several servers on the same tables, only one may scale down. That right is called the turn.
 	if s.takeTurn(ctx) != nil {
 		// This server could not record that it is the one that scales down, as when ClickHouse's disk is full. It can still serve the
 		// stored recommendations, so block only the scale-downs. followTurn tries again.
 		s.holdForRival(rivalsUnknown, nil)
 	}
-	s.worker.RestoreBrake()
+	s.worker.RestoreBrake() // Withdraw the stored scale-downs that exceed the hourly limit.
 	for _, signal := range signals {
 		if signal.Surge { // a shortage of CPU, which waits behind other signals
 			s.worker.Enqueue(queue.Surge, signal.Service)
@@ -219,11 +228,16 @@ func (s *Server) completeRescues(ctx context.Context) error {
 	return s.database.CompleteRescues(ctx, rescues)
 }
 
-// followServices notices new services, new sizes and services that are gone. It usually reads only the rows after newest, the time of the
-// latest row that it knows. A row can become visible after newer ones, so every rereadInterval it reads the last minutes again, and every
-// reconcileAfter it reads all services.
+// followServices notices new services, new sizes and services that are gone. newest is the time of the latest row that it has read. It
+// reads at most once in servicesInterval, and chooses the first of these reads that is due:
+//
+//   - Every reconcileAfter, it reads all services.
+//   - Every rereadInterval, if the table has changed, it reads the last five minutes (lateRows) again. A row can become visible after newer
+//     ones, and the ordinary read would miss it.
+//   - Otherwise, if the table has changed, it makes the ordinary read, of the rows after newest.
 func (s *Server) followServices(ctx context.Context, newest time.Time) {
-	// Each poll tells whether the table of sizes has changed since that poll was last due. The two kinds of reads need one each.
+	// IsDue reports whether the table of sizes has changed since IsDue of the same poll last returned true. So the ordinary read (newRows)
+	// and the repeated read (oldRows) need a poll each.
 	newRows, oldRows := s.newPoll(clickhouse.SubjectSizes), s.newPoll(clickhouse.SubjectSizes)
 	lastRead, lastReread, lastFullRead := time.Now(), time.Now(), time.Now()
 	every(ctx, dueInterval, func(ctx context.Context) {
@@ -352,10 +366,12 @@ func matches(latest *tidemarkv1.Recommendation, service model.Service) bool {
 		maps.Equal(latest.GetLabels(), service.Labels) && proto.Equal(latest.GetWorkload(), service.Workload) && collides == (service.Conflict != "")
 }
 
-// noteServices adds services to the state, and removes those that are gone. epoch must be from a call of State.Epoch before the rows were
-// read: what the state has learned from a later read is then not overwritten. It returns the time of the newest size.
+// noteServices adds services to the state, and removes those that are gone. It returns the time of the newest size.
+//
+// Workers read the same tables concurrently, so the state may already know something newer than these rows. epoch tells the state how old
+// the rows are, so that they do not overwrite it. Get epoch from State.Epoch, a counter, before reading the rows.
 func (s *Server) noteServices(ctx context.Context, epoch int64, services []model.Service) (newest time.Time) {
-	s.worker.EnforceHoldLabels(services) // A label can put a service on hold, which must not wait for an evaluation.
+	s.worker.EnforceHoldLabels(services) // A label that stops all changes (a hold) must not wait for an evaluation.
 	var present []model.Service
 	var gone []string
 	for _, service := range services {

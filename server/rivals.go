@@ -20,8 +20,17 @@ import (
 )
 
 // Two servers may use the same tables without electing a leader together, for example by mistake. Each has its own brake, the hourly limit
-// on scale-downs, so together they would allow twice as many. Package turn therefore lets only one of them scale down: that server has the
-// turn, and to the others it is a rival. This file takes the turn, and blocks scale-downs while this server lacks it.
+// on scale-downs, so together they would allow twice as many. Package turn therefore lets only one of them scale down. That server has the
+// turn, and to the others it is a rival. The servers agree on the turn by writing rows to a table of servers in ClickHouse.
+//
+// The turn is separate from the Kubernetes Lease. The Lease elects a leader among servers that were set up together, and each leader then
+// needs the turn too. followTurn calls takeTurn every few seconds, which has one of four results:
+//
+//   - The table cannot be used. Scale-downs are blocked (rivalsUnknown).
+//   - This server has the turn. It adds the recent scale-downs of other servers to its brake, and may then scale down. It relies on this
+//     result for 15 seconds (aloneUntil), so a server that is paused or cut off from ClickHouse stops scaling down by itself.
+//   - A rival has shown that it runs. Scale-downs are blocked (rivalRuns), and the status asks a person to stop one of the servers.
+//   - Another server has the turn, but has not answered yet. Scale-downs wait (rivalMayRun) until it answers or its turn expires.
 
 const (
 	// releaseTimeout is how long a server that stops tries to say so. If it fails, the next one waits as after a crash.
@@ -150,11 +159,12 @@ func (s *Server) takeTurn(ctx context.Context) error {
 // catchUpWithOthers counts the scale-downs that other servers have published against this server's brake. It does so once after each claim
 // of the turn, because another server may have had the turn before.
 //
-// With leader election, it also has every service evaluated again. A leader's row in the table of servers is what tells an older leader to
-// stop. If the leader had to claim the turn again, that row was lost, or was marked inactive by a server that had been paused just before
-// it began to lead. Without the row, that other server may have accepted requests that this one has not seen.
+// With leader election, it also has every service evaluated again. An old leader stops only when it sees its successor's row in the table
+// of servers. If this leader has to claim the turn a second time, its row was lost or marked inactive. The latter is done by a server that
+// was paused just before it began to lead. That server may then have gone on accepting requests, which this one has not seen.
 func (s *Server) catchUpWithOthers(ctx context.Context) error {
 	r := &s.rivals
+	// Claims counts how often this server has claimed the turn. Without a new claim, no other server has had the turn meanwhile.
 	if r.claims == r.turn.Claims() {
 		return nil
 	}

@@ -25,10 +25,15 @@ import (
 )
 
 // This file collects what `tidemark status` shows. A problem is a reason not to trust the recommendations, such as usage that has stopped
-// arriving. A warning needs a person soon. Both are kept by subject, such as "policy", so that each check replaces or clears its own text.
+// arriving. A warning needs a person soon. They reach the status in two ways:
 //
-// A tenant is the first part of a service's name, as in "shop/web", and a token may be limited to some tenants. Components are the running
-// sources, which report usage and sizes, and the agents, which apply recommendations.
+//   - Background checks, such as followHealth and followInput, store their findings in s.problems. SetProblem and SetWarning keep one text
+//     for each subject, such as "policy", so that each check replaces or clears its own.
+//   - statusOf works out the rest at each call, from the recommendations, the queue and the components. Components are the running sources,
+//     which report usage and sizes, and the agents, which apply recommendations.
+//
+// The method status combines both for a caller who may see everything. scopedStatus does so for a token that is limited to some tenants. A
+// tenant is the first part of a service's name, as in "shop/web".
 
 const (
 	// longWait is how long a signal, such as an OOM kill, may wait for its evaluation before that is a problem.
@@ -106,6 +111,7 @@ func (s *Server) followHealth(ctx context.Context) {
 func (s *Server) checkHealth(ctx context.Context, read func(context.Context) (model.Health, error)) {
 	var health model.Health
 	var queryErr error // a failure that is no outage, and so must not make the evaluations wait
+	// RetryOutages repeats the read until ClickHouse answers, and meanwhile records the outage, which the status shows.
 	err := s.worker.RetryOutages(ctx, func() (err error) {
 		health, err = read(ctx)
 		if !errors.Is(err, clickhouse.ErrUnavailable) && ctx.Err() == nil {
@@ -255,6 +261,7 @@ func (s *Server) statusOf(texts []string, services *state.State, alerts []state.
 		texts = append(texts, fmt.Sprintf("agents could not change %d services, such as %s: %s", count, service, failure))
 	}
 	summaries := services.Summaries()
+	// A rescue is an urgent raise, as after an OOM kill. Unusually many of them at once are a problem.
 	texts = append(texts, worker.DescribeMassRescues(s.config.brakeShare(), summaries)...)
 	if oldest := stats.Urgent.Oldest; !oldest.IsZero() && time.Since(oldest) > longWait {
 		texts = append(texts, fmt.Sprintf("a signal has waited for %s", time.Since(oldest).Round(time.Second)))

@@ -29,9 +29,14 @@ import (
 	"github.com/tidemark-project/tidemark/storage"
 )
 
-// In this file, a recommendation has the current size of a service and a target, which is the size that an agent should apply now. Each
-// change of a recommendation gets a higher revision. The caller's scope is the set of tenants, such as the "shop" of "shop/web", to which
-// its token is limited.
+// This file serves the calls around the life of a recommendation:
+//
+//  1. A client asks for the evaluation of a service (Enqueue, BatchEnqueue, Evaluate). A worker then computes its recommendation.
+//  2. Clients read the recommendation (GetRecommendation, ListRecommendations). It has the current size of the service and a target, which
+//     is the size to apply now. Each change of a recommendation gets a higher revision.
+//  3. An agent applies the target, and reports the outcome for that revision (ReportScaling).
+//
+// A caller's token may be limited to some tenants, such as the "shop" of "shop/web". Those are its scope, which every call checks.
 
 const (
 	maxPageSize        = 1000
@@ -298,8 +303,12 @@ func newFilter(ctx context.Context, requested *tidemarkv1.Filter) (*state.Filter
 
 func pageSize(asked int32) int { return int(min(cmp.Or(asked, maxPageSize), maxPageSize)) }
 
-// ReportScaling records what an agent did. A size that was applied is also stored in the table of sizes, service_allocations, as if
-// the platform had reported it.
+// ReportScaling records what an agent did with a recommendation. After checking the request, it takes these steps:
+//
+//  1. saveGroups stores the reported sizes of groups, which are further sets of the service's replicas.
+//  2. If the agent has applied the target or names a size, saveSize stores the new size as if the platform had reported it.
+//  3. State.Report attaches the report to the recommendation, where people can see it.
+//  4. If an urgent raise has failed together with a scale-down, the service is evaluated again.
 func (r *Recommendations) ReportScaling(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest,
 ) (*tidemarkv1.ReportScalingResponse, error) {
@@ -338,7 +347,7 @@ func (r *Recommendations) ReportScaling(
 	// An urgent raise may share its target with the scale-down of another resource. If the agent could not apply that target, evaluate the
 	// service again, so that the raise is published without the scale-down.
 	addsMemory := recommendation.GetTarget().GetMemoryBytes() > recommendation.GetCurrent().GetMemoryBytes()
-	isUrgent := addsMemory || model.IsSurge(recommendation)
+	isUrgent := addsMemory || model.IsSurge(recommendation) // IsSurge: the target adds CPU that cannot wait
 	failedWithScaleDown := model.ScalesDown(recommendation) && model.IsRejection(request.GetOutcome())
 	if isUrgent && failedWithScaleDown {
 		trigger := queue.Surge
@@ -350,8 +359,12 @@ func (r *Recommendations) ReportScaling(
 	return &tidemarkv1.ReportScalingResponse{}, err
 }
 
-// isFollowUp reports whether an agent's report is about a size that the service already had, and not about a change. Such a report says
-// that some replicas lack that size, or that they have it again.
+// isFollowUp reports whether an agent's report is a follow-up. An ordinary report says how a change went. A follow-up is about a size that
+// the service already had: it says that some replicas lack that size, or that they have it again. The request has no field for this, so it
+// is inferred from the recommendation and from the previous report (last).
+//
+// For example, an agent reports revision 7 as APPLIED, which is an ordinary report. Later a new pod cannot get that size, and the agent
+// reports revision 7 as DEFERRED. When the pod has the size, the agent reports APPLIED again. The last two reports are follow-ups.
 func isFollowUp(request *tidemarkv1.ReportScalingRequest, r *tidemarkv1.Recommendation) bool {
 	const applied = tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED
 	last := model.AsReported(r.GetScalingReport())
@@ -373,7 +386,8 @@ func isFollowUp(request *tidemarkv1.ReportScalingRequest, r *tidemarkv1.Recommen
 	}
 }
 
-// saveSize stores what a report changes. The rest comes from the stored row, which may be newer than the recommendation.
+// saveSize stores the size and limits that a service has after an agent's report, unless they equal the current ones. It stores only the
+// amounts that have changed. The others come from the stored row, which may be newer than the recommendation.
 func (r *Recommendations) saveSize(
 	ctx context.Context, request *tidemarkv1.ReportScalingRequest, recommendation *tidemarkv1.Recommendation,
 ) error {
@@ -401,6 +415,7 @@ func (r *Recommendations) saveSize(
 	if r.SaveReport != nil {
 		return r.SaveReport(ctx, reported, request.GetOutcome())
 	}
+	// Without SaveReport, merge the changed amounts into the stored row here.
 	histories, err := r.Worker.Read(ctx, []string{reported.Name}, time.Now())
 	if err != nil {
 		return err

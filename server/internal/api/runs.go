@@ -19,9 +19,21 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// A source such as `tidemark source cron` asks for evaluations on a schedule. In this file, a slot is a time at which a schedule is due,
-// and a run is the work for one slot. Several sources may run the same schedule, so the server decides between them: the first source to
-// report a slot owns its run. If that source stops reporting, the run is lost, and another source may take it over.
+// A source such as `tidemark source cron` asks for evaluations on a schedule, much like a CronJob. A slot is a time at which a schedule is
+// due, and a run is the work for one slot. Several sources may run the same schedule, so the server decides which of them does each run. A
+// source sends everything through ReportRun, and its report is one of these:
+//
+//   - A claim: the first report of a run. The first source to claim a slot owns its run. Later ones get the newest run as their answer,
+//     which names another source (applyReport).
+//   - Progress or the end of the source's own run (updateRun).
+//   - A hand-over: the owner is stopping, and gives up its unfinished run (updateRun).
+//   - A takeover of a lost run (takeOverLocked). A run is lost if it was handed over, or if its owner has been silent for lostAfter.
+//   - A note that the source has left slots out (applyReport).
+//   - A new time for the next slot, because the schedule was suspended or resumed (setNextSlot).
+//
+// For example, sources A and B both claim the slot of 12:00, and A is first. A last reports at 12:02, and crashes. From 12:03 on, the run
+// is lost, and B may take it over. The table still has the run as RUNNING, so isLost works that out at each read. The state LOST is stored
+// only when a newer run ends the lost one for good.
 //
 // A caller's token may be limited to some tenants. Schedules are stored under their name plus those tenants (Qualify), so that tenants
 // cannot overwrite each other's runs. Reveal returns the caller's name for a stored one, and whether the caller may see it.
@@ -144,8 +156,8 @@ func isLost(run *tidemarkv1.Run) bool {
 	return isRunning(run) && (run.GetSource() == "" || time.Since(run.GetReportTime().AsTime()).Abs() > lostAfter)
 }
 
-// isDatedInFuture reports whether a run was recorded while a clock was ahead. Such a run is ignored, because otherwise nobody could claim a
-// slot until the run's time has come. The exception is a run of a past slot that is still under way, as its next report corrects the time.
+// isDatedInFuture reports whether a run has to be ignored, because it was recorded while a clock was ahead. Otherwise nobody could claim a
+// slot until the run's time has come. A run that is still under way for a past slot is not ignored, as its next report corrects the time.
 func isDatedInFuture(run *tidemarkv1.Run) bool {
 	isUnderWay := isRunning(run) && !model.IsAhead(run.GetSlotTime().AsTime())
 	return model.IsAhead(run.GetReportTime().AsTime()) && !isUnderWay
@@ -282,8 +294,13 @@ func checkSlotTime(field string, slot *timestamppb.Timestamp) error {
 	return nil
 }
 
-// applyReport returns the answer to a report, and the runs that it changes. The report either updates the source's own run, or claims a
-// slot and starts a run, or records slots that the source has left out. One row can stand for several such slots, up to its LastSlotTime.
+// applyReport returns the run with which to answer a report, and the runs to store. known has the stored runs of the schedule. The cases
+// are, in order:
+//
+//   - The source already owns the run of this slot: update it.
+//   - The slot is not later than the newest stored one: store nothing.
+//   - The report claims the slot: start its run, if the concurrency policy allows that.
+//   - The report is about slots that were left out: store them. One row can stand for several such slots, up to its LastSlotTime.
 func applyReport(known []*tidemarkv1.Run, request *tidemarkv1.ReportRunRequest) (answer *tidemarkv1.Run, changed []*tidemarkv1.Run) {
 	report := request.GetRun()
 	// newest stays nil if the schedule has no run yet. Its getters then return zero values.

@@ -16,8 +16,16 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
-// A watch streams recommendations to a client, usually an agent that applies their targets. The client's scope is the set of tenants, such
-// as the "shop" of "shop/web", to which its token is limited. The ID of the scope is empty for a token without such a limit.
+// A watch streams recommendations to a client, usually an agent that applies their targets. It begins with a snapshot of all matching
+// recommendations, and then sends each change. A client that reconnects can skip the snapshot with a resume token from its last watch.
+//
+// State.Watch produces these events. This file limits the number of watches, and adapts each recommendation to the client in two ways:
+//
+//   - safeFor removes the changes that this client would apply in a harmful way.
+//   - withinScope hides a workload that the client must not resize.
+//
+// The client's scope is the set of tenants, such as the "shop" of "shop/web", to which its access token is limited. The ID of the scope is
+// empty for a token without such a limit.
 
 const (
 	maxWatchers       = 10_000
@@ -56,8 +64,8 @@ func (r *Recommendations) WatchRecommendations(
 	// A resume token has the form POSITION@SCOPE. The callback below appends the scope.
 	token, issuedTo, _ := strings.Cut(request.GetResumeToken(), "@")
 	if issuedTo != scopeID {
-		// The prefix makes the position invalid, which leads to a new snapshot. The token is not simply dropped, because its end tells the
-		// state whether the client has seen changes that the last server never saved.
+		// The prefix makes the position invalid, which leads to a new snapshot. Do not simply drop the token, because State.Watch still
+		// reads its end. That part tells whether the client has seen changes that the previous server never saved.
 		token = "foreign " + token
 	}
 	return r.State.Watch(ctx, filter, token, func(event *tidemarkv1.WatchRecommendationsResponse) error {
@@ -74,11 +82,12 @@ func (r *Recommendations) WatchRecommendations(
 	})
 }
 
-// withinScope hides the workload of a recommendation from a watcher if the source that reported it had no token for that namespace or
-// cluster. Otherwise one tenant could have an agent resize the workload of another.
+// withinScope returns a recommendation without its workload if the watcher must not resize that workload. A source, which reports the size
+// of a service, also names its workload. If the source's token did not cover that namespace or cluster, the service has the label
+// LabelOutOfScope. Its workload is then hidden, or one tenant could have an agent resize the workload of another.
 //
-// If only the cluster is in question, a watcher whose token has just the service's tenant still sees the workload. Whoever gave that token
-// to the agent has thereby said that the tenant runs in that cluster.
+// There is one exception. If only the cluster was not covered, a watcher whose token has just the service's tenant still sees the workload.
+// Whoever gave that token to the agent has thereby said that the tenant runs in that cluster.
 func withinScope(watcher *scope.Scope, r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	outOfScope := r.GetLabels()[model.LabelOutOfScope] // The server sets this label when it stores the source's report.
 	if outOfScope == "" || (outOfScope == model.OtherCluster && len(watcher.Tenants()) == 1) {
@@ -88,8 +97,12 @@ func withinScope(watcher *scope.Scope, r *tidemarkv1.Recommendation) *tidemarkv1
 }
 
 // safeFor returns a recommendation, which may be nil, without the changes that a client would apply in a harmful way. The client's request
-// says what it can do. For example, temporary CPU is added in steps while load surges, and is taken back soon after. A script that writes
-// each target into a pod template would roll its pods for every step.
+// says what it can do. A client that heeds needs_restart, or applies nothing, gets everything. For the others, up to three things change:
+//
+//   - Temporary CPU is removed. It is added in steps while load surges, and is taken back soon after. A script that writes each target into
+//     a pod template would roll its pods for every step.
+//   - A scale-down of memory that needs a restart is removed.
+//   - Memory that covers only the last day's peak is raised to cover many days. The lower amount relies on an agent that resizes in place.
 func safeFor(client *tidemarkv1.WatchRecommendationsRequest, r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 	if client.GetHeedsNeedsRestart() || client.GetOnlyObserves() {
 		return r // The client knows which changes need a restart, or applies none.
@@ -101,7 +114,7 @@ func safeFor(client *tidemarkv1.WatchRecommendationsRequest, r *tidemarkv1.Recom
 		r = withoutRestart(r)
 	}
 	if !client.GetResizesInPlace() {
-		r = model.ForWholeWindow(r) // The memory then covers the peak of many days, and not only of the last one.
+		r = model.ForWholeWindow(r)
 	}
 	return r
 }
@@ -114,8 +127,9 @@ func withoutRestart(r *tidemarkv1.Recommendation) *tidemarkv1.Recommendation {
 		return r
 	}
 	r = proto.CloneOf(r)
-	// The policy may couple CPU with memory, so a scale-down of CPU is dropped together with that of memory. The coupling does not apply
-	// while the service has temporary CPU. LastingCpu, the CPU without the temporary part, is set only then.
+	// keepsCPU says that the CPU stays at its current amount too. The policy may couple CPU with memory, so a scale-down of CPU is dropped
+	// together with that of memory. The CPU target is left alone if it is a raise, if it moves the CPU limit, or if the service has
+	// temporary CPU, to which the coupling does not apply. LastingCpu is set only in that last case.
 	keepsCPU := r.GetTarget().GetCpuMillis() <= current.GetCpuMillis() && r.GetLastingCpu() == nil && model.CPULimitChange(r) == 0
 	if keepsCPU {
 		r.Target.CpuMillis, r.TargetLimits = current.GetCpuMillis(), proto.CloneOf(r.GetCurrentLimits())

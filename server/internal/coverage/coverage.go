@@ -2,6 +2,15 @@
 //
 // The server sees an agent only as a call of WatchRecommendations. Every watch counts as the agent of all services that it is sent, unless
 // its request says otherwise. Programs that poll are unknown here, so the lack of an agent is never a reason to withhold a target.
+//
+// Add records each watch. The evaluation of a service then asks whether it has an agent at all (WhyUnserved), and what that agent can do
+// (SizesNewPods, ResizesInPlace, SizesPools). Review finds the services to evaluate again when those answers change.
+//
+// A short absence of an agent must not change recommendations, so there are two kinds of delay:
+//
+//   - A watch still counts for two minutes after its end (restartTime). For ResizesInPlace, it counts for an hour (outageTime).
+//   - A new leader has no watches at first. For a minute (reconnectTime), isComplete is false, and the answers follow what the stored
+//     recommendation says. ResizesInPlace follows it for an hour.
 package coverage
 
 import (
@@ -187,9 +196,14 @@ func (a *Agents) ResizesInPlace(r *tidemarkv1.Recommendation) bool {
 	return countsOnIt && (isNewLeader || slices.ContainsFunc(a.departed, resizes))
 }
 
-// SizesPools is for a DaemonSet that has one service for each node pool, and one for all its pods (the whole). r may be either. SizesPools
-// reports whether the agents size each node pool, or else give all pods one size. Until agents have had the time to connect, a service that
-// had no target because the other one sizes its pods stays without one.
+// SizesPools reports how agents size the pods of a DaemonSet that is split by node pool. Such a DaemonSet has one service for each pool,
+// such as "shop/logs@batch", and one for all its pods, "shop/logs", which is called the whole. r may be any of them.
+//
+//   - byPool: an agent gives each node pool its own size, so the services of the pools get the targets.
+//   - asWhole: there are agents, but they give all pods one size, so the whole gets the target.
+//
+// Both are false without an agent. A service whose pods are sized through the other kind of service gets no target, and has the reason
+// SizedElsewhere. Until agents have had the time to connect, that stays so, unless an agent that sizes pools is already there.
 func (a *Agents) SizesPools(r *tidemarkv1.Recommendation) (byPool, asWhole bool) {
 	wasElsewhere, isPool := a.state.HasReason(r.GetService(), reason.SizedElsewhere), model.IsPool(r.GetLabels())
 	whole := &tidemarkv1.Recommendation{Service: model.WholeService(r.GetService(), r.GetLabels()), Workload: r.GetWorkload(), Labels: maps.Clone(r.GetLabels())}
@@ -208,8 +222,11 @@ func (a *Agents) SizesPools(r *tidemarkv1.Recommendation) (byPool, asWhole bool)
 	return byPool, asWhole && !byPool
 }
 
-// Review returns the services whose recommendations are wrong about their agent, and need an evaluation. The leader calls it every
-// few seconds.
+// Review returns the services whose recommendations are wrong about their agent, and need an evaluation. The leader calls it every few
+// seconds. A recommendation is wrong if it has the reason NO_AGENT and should not, or the other way round.
+//
+// Each new recommendation has a higher revision than all before it. So while the watches stay the same, Review checks only the revisions
+// that are new since its last call. After the watches have changed, it checks all.
 func (a *Agents) Review() (outdated []string) {
 	all := a.state.Summaries()
 	var newest int64

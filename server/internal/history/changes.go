@@ -18,12 +18,19 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// This file implements ListChanges, the list of the fleet's latest recommended and applied changes. A service gets a new revision of its
-// recommendation for many small reasons, so the list has only those that are news: a revision that asks for a new change, or for an amount
-// that differs by at least minDrift from the one that was last listed.
+// This file implements ListChanges, which returns two lists for the fleet: the changes that were recommended, and those that were applied.
+// Both are derived from the stored revisions of each service's recommendation. A revision's number is its time in Unix microseconds. It has
+// three sizes: the current one, the recommended one, and the target, which is what an agent should apply now.
 //
-// A revision's number is its time in Unix microseconds. It has three sizes: the current one, the recommended one, and the target, which is
-// what an agent should apply now.
+// A service gets a new revision for many small reasons, so most revisions are not listed. feed.add takes them in order, and compares each
+// with what it remembers of the service (announced):
+//
+//   - The revision is news if it asks for a new change, or for an amount that differs by at least 10 % (minDrift) from the one that was
+//     last listed. News goes into the list of recommended changes. See announced.update.
+//   - If the current size has moved in the direction that was asked for, that goes into the list of applied changes. See announced.applied.
+//
+// For example, a service has 4 GiB, and three revisions recommend 2.0, 2.1 and 2.3 GiB. The first is news. The second is not, as it is only
+// 5 % from 2.0. The third is news. If a fourth has a current size of 2.3 GiB, the change from 4 to 2.3 GiB is listed as applied.
 
 const (
 	defaultChanges, maxChanges = 20, 200
@@ -172,15 +179,17 @@ func (l *changeList) add(change clickhouse.Revision) {
 	l.pruned = len(l.changes)
 }
 
-// announced holds the amounts that the feed has last listed for a service. An amount of 0 has not been listed.
+// announced is what the feed remembers of a service. current is the size in its latest revision. recommended and target have the amounts
+// that were last news, and 0 for a resource that has had no news since it was last resized.
 type announced struct {
 	current, recommended, target size.Size
 	unchangedSince               int64  // the revision since which no change is pending, or 0
 	codes                        string // of the latest revision that asked for a change
 }
 
-// applied compares a revision with the one before it, and returns the change of size between them. It includes only the resources that
-// moved in the direction that had been asked for. Call it before update.
+// applied compares a revision with the one before it, and returns the change of size between them. In made, Current is the size before the
+// change, and Target is the size after it. Only the resources count that moved in the direction that had been asked for. Call it before
+// update.
 func (a *announced) applied(r *clickhouse.Revision) (made clickhouse.Revision, ok bool) {
 	made = clickhouse.Revision{Service: r.Service, Number: r.Number, Current: a.current, Target: a.current, Codes: a.codes}
 	for _, resource := range size.Resources {

@@ -28,8 +28,14 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// In this file, a record is a stored recommendation, and its revision is its time in Unix microseconds. A signal is an event such as an OOM
-// kill. To thin a list is to drop items until a chart can show it.
+// This file implements GetHistory, which returns what the chart of one service shows for a period. It makes three reads in parallel:
+//
+//   - The usage (readUsage).
+//   - The sizes that the service really had, and its signals, which are events such as an OOM kill (addSizesAndSignals).
+//   - The records, which are the stored recommendations. The revision of a record is its time in Unix microseconds. A record also carries
+//     the latest report of the agent that applies it. So the records give two lists (addRecommendationsAndReports).
+//
+// A list may have more items than a chart can show. It is then thinned, which means that items are dropped, and the response says so.
 
 const (
 	defaultPoints, minPoints, maxPoints = 600, 12, 2000
@@ -236,8 +242,9 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 // by resource, and may be nil.
 func sizePoints(q query, changes []recommender.Change, authors [][3]recommender.Author) []*tidemarkv1.SizePoint {
 	var points []*tidemarkv1.SizePoint
-	// A size may include temporary CPU, which is added during a surge of load. lasting is the CPU without that part, or nil if there is no
-	// such part. It is taken from the change that last moved the CPU.
+	// A size may include temporary CPU, which is added during a surge of load. Each point also tells the CPU without that part (lasting),
+	// or nil if there is no such part. A change that leaves the CPU alone keeps the lasting CPU of the change before it. So the loop also
+	// follows the changes from before the period.
 	var cpu recommender.CPU
 	var lasting *tidemarkv1.Cpu
 	for i, change := range changes {
@@ -294,6 +301,7 @@ func (s *Service) addRecommendationsAndReports(q query, records []*tidemarkv1.Re
 			all = append(all, toPast(record, q.end))
 		}
 		isRoutine[record.GetRevision()] = model.HasReason(record, reason.Routine)
+		// The server may have overruled a report of success. Show the outcome that the agent has sent.
 		report := model.AsReported(record.GetScalingReport())
 		if report.GetFollowUp() {
 			continue // It says only whether all replicas have the size that the service already had.

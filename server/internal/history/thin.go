@@ -20,12 +20,15 @@ import (
 // shortages of CPU and other signals.
 const maxListBytes = page.MaxBytes / 6
 
-// thin returns at most q.points of the items, which are ordered by time. It keeps the first item and the newest ones. It divides the time
-// between them into intervals, and keeps from each the largest item by each measure. Intervals are aligned to the Unix epoch, so that the
-// next call picks the same items.
+// thin returns at most q.points of the items, which are ordered by time. A measure gives an item a number, such as its memory. The budget
+// is the number of items that may stay, and is spent like this:
 //
-// Half of the budget goes to the first and the newest items, and half to the intervals. If the result takes too many bytes, thin halves the
-// budget and starts over.
+//   - Half goes to the first item and the newest ones, which are all kept.
+//   - Half goes to the items between those. The period is divided into intervals, and each interval keeps its largest item by each measure.
+//     Intervals are aligned to the Unix epoch, so that the next call picks the same items.
+//
+// For example, take 5,000 items, a budget of 600 and three measures. thin keeps the first item, the newest 299, and up to three items from
+// each of 100 intervals. If the result takes more than maxListBytes, thin halves the budget and starts over.
 func thin[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, measures ...func(M) int64) []M {
 	kept := items
 	for budget := min(q.points, len(items)); len(kept) > q.points || len(page.Fit(kept, maxListBytes)) < len(kept); budget /= 2 {
@@ -57,9 +60,11 @@ func thin[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Times
 	return kept
 }
 
-// thinSteps thins sizes that a chart draws as a step line. Besides the highest CPU and memory of each interval, it keeps the last size,
-// because a short peak would otherwise seem to last until the next interval. If there are routine changes, in which a request only follows
-// the usage, it also keeps one change of each interval that is not routine.
+// thinSteps thins sizes that a chart draws as a step line. From each interval it keeps:
+//
+//   - The item with the most CPU, and the one with the most memory.
+//   - The last item, because a short peak would otherwise seem to last until the next interval.
+//   - One change that is not routine, if the list has routine changes. In those, a request only follows the usage.
 func thinSteps[M proto.Message](q query, items []M, timeOf func(M) *timestamppb.Timestamp, sizeOf func(M) *tidemarkv1.Size, isRoutine func(M) bool) []M {
 	measures := []func(M) int64{
 		func(item M) int64 { return int64(sizeOf(item).GetCpuMillis()) },

@@ -13,8 +13,18 @@ import (
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
-// This file computes the line of usage for the chart of a service. It has two inputs: the samples that sources have written, and slots, in
-// which ClickHouse summarizes ten minutes of the busiest replica. Times and lengths in this file are Unix seconds.
+// This file computes the line of usage for the chart of a service. It has two inputs:
+//
+//   - Samples, which are the single measurements of each replica. A series is the samples of one replica and one metric.
+//   - Slots, in each of which ClickHouse summarizes ten minutes of the busiest replica.
+//
+// The period of the chart is divided into steps of equal length (grid). Each step has a cell, which keeps the highest usage that is added
+// to it, and becomes one point of the line. The length of a step decides which input is used. With 600 points, for example:
+//
+//   - One hour has steps of 10 seconds. That is finer than a slot, so the line comes from samples, and slots only fill gaps (addSamples).
+//   - Eight days have steps of 20 minutes. The line comes from slots, and only the newest ones are computed from samples (addSlots).
+//
+// Times and lengths in this file are Unix seconds.
 const (
 	slotSeconds = int64(recommender.SlotLength / time.Second)
 	// maxRawSeconds is the longest period for which samples are read.
@@ -147,8 +157,8 @@ func (g *grid) addCPUPeak(start, amount int64) {
 	}
 }
 
-// addSamples adds samples. If a slot has a higher amount than any of its samples, or has no samples, as after a backfill, the slot's amount
-// fills the steps that have no sample.
+// addSamples adds samples, and then uses the slots to fill the steps that have none. A slot is used only if it knows more than the samples
+// do. That is the case if its ten minutes have no samples, as after a backfill, or if its amount is above all of them.
 func (g *grid) addSamples(all []clickhouse.Series, slots []recommender.Slot) {
 	peaks := [2]map[int64]int64{{}, {}} // by resource and slot
 	for _, series := range all {
@@ -203,8 +213,9 @@ func (g *grid) addCache(slots []recommender.Slot, caches []clickhouse.Series) {
 	}
 }
 
-// lifetime returns for how long the i-th sample of a series holds: until the next one, unless several are missing. Replicas are
-// sampled at different times, so without this the line would jump between the busiest one and the others.
+// lifetime returns for how long the i-th sample of a series holds. Replicas are sampled at different times, so if a sample counted only in
+// its own step, the line would jump between the busiest replica and the others. A sample therefore holds until the next one, unless several
+// are missing. For example, with samples at 0, 30, 60, 300 and 330 seconds, the one at 60 holds until 90, and a gap follows.
 func (g *grid) lifetime(times []int64, i int) int64 {
 	interval := func(i int) int64 { // 0 if no sample follows in time
 		if i < 0 || i+1 >= len(times) || times[i+1]-times[i] > maxSampleInterval {

@@ -11,9 +11,15 @@ import (
 // claims decides what to store when several sources report a service of the same name. A source is a program that reports the sizes of
 // services, and each stored size is a row.
 //
-// A service belongs to the source in its newest row, its owner, for as long as that source is alive. Another source that uses the name for
-// a different workload, as in a second cluster, is a rival. The service is then in conflict until one of the two stops using the name or
-// stops reporting.
+// A service belongs to the source in its newest row, its owner, for as long as that source is alive. What a report from another source does
+// depends on what it says (resolveForeignLocked):
+//
+//   - A deletion is ignored.
+//   - A report of a different workload under the same name, as from a second cluster, is ignored too. Its source is remembered as a rival,
+//     and the stored row gets a text in its field Conflict. The conflict lasts until one of the two stops using the name or stops
+//     reporting.
+//   - For the same workload, a source that watches the pods wins over one that does not, and becomes or stays the owner.
+//   - If both sources are of the same kind, the reported size is stored, but a running owner stays the owner.
 type claims struct {
 	components *Components // tells which sources are alive
 
@@ -47,7 +53,8 @@ func (c *claims) resolve(stored, reported model.Service) model.Service {
 	if stored.Exists() && stored.Source != reported.Source && c.components.mayBeAlive(stored.Source) {
 		row = c.resolveForeignLocked(stored, reported)
 	}
-	// A source may report a conflict that it has found itself, which stays. The server sets and clears only its own conflicts.
+	// row.Reporter says who has found the conflict in the row. One that a source has found and reported stays as it is. Otherwise the
+	// server sets or clears the conflict, according to whether the service has a rival now.
 	if row.Conflict == "" || row.Reporter() == model.ServerReporter {
 		row.Conflict, row.ConflictReporter = c.conflictLocked(stored, row.Source), ""
 		if row.Conflict != "" {

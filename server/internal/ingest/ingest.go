@@ -106,8 +106,10 @@ func (s *Service) Expire() {
 	s.expireUnconfirmed()
 }
 
-// WriteSamples stores settings and samples, and enqueues the services that have a signal, such as an OOM kill, among the samples. If the
-// settings cannot be stored, the samples are still stored and evaluated. The call then fails, so that the source repeats it.
+// WriteSamples stores settings and samples. Most samples just wait for the regular evaluation of their service. Three kinds have it
+// enqueued at once: a signal (urgent), a surge (surging), and memory usage that has outgrown the request (enqueueOutgrown).
+//
+// If the settings cannot be stored, the samples are still stored and evaluated. The call then fails, so that the source repeats it.
 func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSamplesRequest) (*tidemarkv1.WriteSamplesResponse, error) {
 	settingRejections, settingsErr := s.saveSettings(ctx, request.GetSettings())
 	valid, rejections := split(scope.FromContext(ctx), request.GetSamples(), checkSample)
@@ -129,6 +131,7 @@ func (s *Service) WriteSamples(ctx context.Context, request *tidemarkv1.WriteSam
 	if err := s.tables.SaveSamples(ctx, samples); err != nil {
 		return nil, err
 	}
+	// Another call may be delaying a new size of these services, to share an insert. Have it stored now, so that the evaluation sees it.
 	s.flushWaitingSizes(ctx, slices.Concat(urgent, surging))
 	// Find loads the services that the server does not know yet. It is no error if one has no stored size: it is evaluated when it gets
 	// one.

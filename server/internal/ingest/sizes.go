@@ -17,12 +17,21 @@ import (
 	"github.com/tidemark-project/tidemark/server/internal/scope"
 )
 
-// This file stores the sizes that sources and agents report. A source repeats all its sizes every minute, so a row is stored only if it
-// changes something. A report may also be dated in the past, as in an import of history, or come from a second source.
+// This file stores the sizes of services. Sources, which observe the workloads, report them through WriteSizes. Agents, which resize the
+// workloads, report them through SaveReport and SaveGroup. One reported size is an allocation in the API, and a row (model.Service) in the
+// table. A row with 0 replicas deletes its service, unless it is marked as asleep, which means scaled to zero.
 //
-// An allocation is one reported size. A service that is asleep is scaled to zero, but not deleted. s.repeats caches the newest stored row
-// of each service. s.mistakes holds the warnings of the status. After a restore or a lag of the tables, a service is not changed until
-// s.confirm says that its size was reported again.
+// A source repeats all its sizes every minute, so a row is stored only if it changes something. Each item of WriteSizes ends in one of
+// these ways:
+//
+//   - It is invalid, and is rejected.
+//   - It equals the newest stored row, and is dropped. The cache s.repeats usually shows that without a query.
+//   - It is dated before the newest stored size, as in an import. It is stored as history, unless the service had that size at that time
+//     already (pastSizes). The present size stays as it is.
+//   - It becomes the newest row. If another source owns the service, s.claims first decides how much of the report counts.
+//
+// Along the way, s.mistakes keeps the status's warnings about suspicious input. s.confirm notes that the present size of a service was
+// reported. After a restore or a lag of the tables, the service is not changed until then.
 
 const howToWriteReplicas = "write size.replicas, or asleep if it is scaled to zero, or no CPU and memory to delete it"
 
@@ -38,7 +47,8 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 	}
 	response := &tidemarkv1.WriteSizesResponse{}
 	var reports []sizeReport
-	// Both are by service. lastRefused is the index of its last rejected item.
+	// Both maps are by service. isNews has the services with an item that the cache could not drop, and that goes to saveReported.
+	// lastRefused is the index of the service's last rejected item.
 	isNews, lastRefused := map[string]bool{}, map[string]int{}
 	for i, allocation := range request.GetAllocations() {
 		source := tenants.Qualify(allocation.GetSource())
@@ -71,6 +81,7 @@ func (s *Service) WriteSizes(ctx context.Context, request *tidemarkv1.WriteSizes
 		err = s.saveReported(ctx, slices.Collect(maps.Keys(isNews)), reports, request, warner)
 	}
 	slices.SortFunc(response.GetRejections(), func(a, b *tidemarkv1.Rejection) int { return cmp.Compare(a.GetIndex(), b.GetIndex()) })
+	// Allow scale-downs again for each service that has a valid item after its last rejected one.
 	for i, allocation := range request.GetAllocations() {
 		if last, isRefused := lastRefused[allocation.GetService()]; err == nil && (!isRefused || last < i) {
 			s.accept(allocation.GetService(), allocation.GetSource())
@@ -98,7 +109,9 @@ func lacksReplicas(s size.Size) bool { return s.Replicas == 0 && s != size.Size{
 // findNothingToDelete returns an error for each service that has never existed, and for which all sizes in the request lack replicas. The
 // writer has probably left the replicas out by mistake. For a service that exists, the writer may mean the deletion.
 func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidemarkv1.Allocation) (map[string]error, error) {
-	found := map[string]error{} // A nil error rules the service out for good.
+	// First collect the suspects: services that the server does not have in memory, and whose items all lack replicas. A nil entry marks a
+	// service with a proper item, so that a later item cannot make it a suspect. Then drop the suspects that have a row in the table.
+	found := map[string]error{}
 	for _, a := range allocations {
 		if _, ok := found[a.GetService()]; !ok && !s.worker.State.Has(a.GetService()) {
 			found[a.GetService()] = errNothingToDelete
@@ -117,9 +130,9 @@ func (s *Service) findNothingToDelete(ctx context.Context, allocations []*tidema
 
 // saveReported stores those of the reported sizes that differ from what their services had at their time.
 //
-// Under the lock of the services, it reads what is stored and sorts each report into one of three cases: it repeats the newest row, or it
-// is dated before that row and only adds history, or it becomes the newest row. It then stores the changes, and updates the warnings and
-// the cache.
+// Under the lock of the services, it reads what is stored: the newest row of each service (newest), and its earlier sizes if a report may
+// be dated among them (past). The first loop collects the rows to store in changes. The second loop runs after they are stored, and updates
+// the warnings, the confirmations and the cache.
 func (s *Service) saveReported(
 	ctx context.Context, names []string, reported []sizeReport, request *tidemarkv1.WriteSizesRequest, warner *warner,
 ) error {
@@ -137,10 +150,11 @@ func (s *Service) saveReported(
 		return err
 	}
 	changes, reported := importPast(scope.FromContext(ctx), reported, newest, past)
-	// These maps are by service, and describe its last report.
-	ignored := map[string]model.Service{} // the report was dated before the newest row
-	deleted := map[string]bool{}          // has the services with a new newest row; true if that deletes one, perhaps by mistake
-	isPresent := map[string]bool{}        // the report has told the present size, and is not ignored
+	// These maps tell the second loop what the last report of each service did. deleted has an entry for each service with a new newest
+	// row. The entry is true if that row has CPU or memory but no replicas, and so may delete the service by mistake.
+	ignored := map[string]model.Service{} // the report was only history, and has not changed the present size
+	deleted := map[string]bool{}
+	isPresent := map[string]bool{} // the reported size is the present one, and so confirms it
 	for _, report := range reported {
 		stored := newest[report.Name]
 		// resolve decides what counts if the service belongs to another source, and may return the stored row.
@@ -153,19 +167,19 @@ func (s *Service) saveReported(
 		delete(ignored, row.Name)
 		isPresent[row.Name] = row.Size == report.Size && !past.endsAfter(row)
 		switch {
-		case stored.Equal(row) && (!row.Exists() || s.worker.State.Has(row.Name)):
+		case stored.Equal(row) && (!row.Exists() || s.worker.State.Has(row.Name)): // The report repeats the newest row.
 			s.repeats.remember(stored) // saveSizes forgets it if it is one of the changes
-		case past.endsAfter(row):
+		case past.endsAfter(row): // The report is only history.
 			ignored[row.Name] = row
 			if past.add(row) {
 				changes = append(changes, row)
 			}
-		default:
+		default: // The report becomes the newest row.
 			changes, newest[row.Name] = append(changes, row), row
 			deleted[row.Name] = !row.Asleep && lacksReplicas(row.Size)
 		}
 	}
-	if err := s.saveShared(ctx, changes, request, lock); err != nil {
+	if err := s.saveShared(ctx, changes, request, lock); err != nil { // This may wait to share an insert with other calls.
 		return err
 	}
 	for _, name := range names {

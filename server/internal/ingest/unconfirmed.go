@@ -15,11 +15,16 @@ import (
 
 // Tables that were restored from a backup, or whose ClickHouse replica is behind, may lack the newest size of any service. If a service has
 // grown from 2 to 8 GiB meanwhile, even a raise of the stored size to 3 GiB would shrink it. So the stored size counts as unconfirmed, and
-// the service is not changed until one of these has happened:
+// the service is not changed for a while. MarkRestoredUnconfirmed and MarkAllUnconfirmed begin that wait, and each evaluation asks
+// IsUnconfirmed. The service may be changed again when one of these has happened:
 //
-//   - Anybody has reported a size of the service, through the API or in the tables.
-//   - A replica was OOM-killed at the stored limit, which shows that it has this limit.
-//   - The service's source has had the time to repeat its sizes and has not, so it writes them only when they change.
+//   - Anybody has reported a size of the service, through the API or in the tables (confirm).
+//   - The ClickHouse replica has caught up, if its lag was the cause (EndLag).
+//   - No size was reported for 90 seconds (expireUnconfirmed). The service's source, the program that reports its size, then writes sizes
+//     only when they change. If that source is known to send reports about itself, the 90 seconds begin with its next one.
+//   - A pod was OOM-killed at the stored limit, which shows that it has this limit (wasKilledAtLimit).
+//
+// The entry of a confirmed size is kept for longestRead, because an evaluation that is under way may have read the outdated size.
 
 const (
 	// repeatTime is how long a source has to repeat its sizes, which it should do every minute.
@@ -121,6 +126,7 @@ func (s *Service) EndLag() {
 func (s *Service) expireUnconfirmed() {
 	now := time.Now()
 	s.confirmWhere(func(wait *unconfirmedSize) bool {
+		// The source has shown no sign of life since the wait began, so postpone the end of the wait.
 		if wait.source != "" && s.components.get(wait.source).GetReportTime().AsTime().Before(wait.since) {
 			wait.until = now.Add(repeatTime)
 		}
@@ -156,8 +162,10 @@ func (s *Service) IsUnconfirmed(service string, h *model.History) bool {
 	if !wait.confirmed.IsZero() && h.Now.After(wait.confirmed) {
 		return false
 	}
+	// Only an OOM kill can still confirm the size, and a kill says nothing about CPU and replicas. In Kubernetes, the agent compares those
+	// with the pods. A service without a workload has no such check, so it waits for its source if it has one.
 	if wait.source != "" && h.Workload == nil {
-		return true // A kill says nothing about CPU and replicas, and outside Kubernetes no agent compares those with the pods.
+		return true
 	}
 	return !wasKilledAtLimit(h, wait.since)
 }

@@ -24,12 +24,16 @@ type Election interface {
 // Fence keeps a leader that has been replaced from acknowledging calls and from publishing recommendations.
 //
 // A leader whose Lease has run out cannot tell from that alone whether it was replaced. It may have been paused or cut off. But the
-// Kubernetes API may also be frozen for everybody, and then the leader has to go on. So the table of servers in ClickHouse decides. Each
-// new leader writes a row there before it loads the state and evaluates every service. If the old leader finishes some work and then finds
-// no such row, the next leader is therefore certain to see that work.
+// Kubernetes API may also be frozen for everybody, and then the leader has to go on. So the table of servers in ClickHouse decides:
 //
-// A Fence wraps that table (a turn.Table), and its server must use the table only through the Fence. That is how the Fence learns which
-// rows are the server's own or old, and which are new. It is safe for concurrent use.
+//   - A new leader first writes its row to that table. Only then does it load the state and evaluate every service.
+//   - The old leader first stores its work. Only then does it call Confirm, which looks for such a row.
+//
+// If Confirm finds none, the next leader has not begun to load yet, and is certain to see that work.
+//
+// A successor is recognized as a server with the same Lease whose ID is not in known. known has the IDs that this server has written, those
+// of its first read, and those that it has read while it held the Lease. To collect them, a Fence wraps the table (a turn.Table), and its
+// server must use the table only through the Fence. A Fence is safe for concurrent use.
 type Fence struct {
 	election Election
 	table    turn.Table

@@ -132,9 +132,13 @@ func (e *Elector) Depose() { e.lock.deposed.Store(true) }
 
 // singleTermLock keeps a server from leading again after another one has led, because its state in memory is then outdated.
 //
-// If another server has led and left in the meantime, only the Lease's count of transitions shows that. But a slow API may store a write
-// without acknowledging it, so a leader that raised the count could not tell its own transitions from those of others. This lock therefore
-// always writes the count with which the server began to lead, and takes any other count for a successor.
+// It wraps the lock through which the elector reads and writes the Lease. Another server may have led and left between two reads, and then
+// only the Lease's count of transitions shows that. So the lock remembers the count with which this server began to lead. Get takes any
+// other count, or another holder, for a successor. For example, this server began at 7, was paused, and now reads 8 with no holder. It is
+// deposed, and renew refuses all further writes.
+//
+// This works only if the server never raises the count itself, so renew always writes the remembered one. A slow API may store a write
+// without acknowledging it, and the server could then not tell its own transition from that of another.
 type singleTermLock struct {
 	resourcelock.Interface
 	transitions *int // the Lease's LeaderTransitions when this server began to lead; nil before that

@@ -21,12 +21,20 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file builds a fleet: a picture of all workloads, pods and containers in a span of time, from the series of kube-state-metrics. Begin
-// with readFleet, which runs the queries below and puts their answers together. catalog.assign then finds the services of a fleet.
+// This file builds a fleet: a snapshot of all workloads, pods and containers in a span of time, from the series of kube-state-metrics.
+// Begin with readFleet, which runs the queries below and puts their answers together. There are two kinds of fleet:
+//   - A present fleet covers the last moments. Only this kind has the OOM-killed containers, and the facts about the nodes of pods that
+//     addFacts takes from evictablePods, nodeMemory and besideData.
+//   - A fleet of history (isHistory) begins at least 20 minutes ago, and may cover hours. It also has the workloads that were deleted
+//     within the span, and the earlier pods whose names have been used again.
 //
-// A service is one container of a workload, and is what Tidemark recommends a size for. In the queries, $container, $pod and $workload
-// stand for the labels that identify such an object, $real selects containers as opposed to a pod's cgroup and sandbox, and $window is how
-// far back a value looks. withInit extends a query to init containers.
+// The queries read a series in one of three ways. current gives its value at the end of the span, so a deleted object has none. inWindow
+// gives its last value, also of an object that has been deleted within the span. latest uses current for the pods that still exist, and
+// inWindow for the others.
+//
+// A service is one container of a workload, and is what Tidemark recommends a size for. catalog.assign adds the services to a finished
+// fleet. In the queries, $container, $pod and $workload stand for the labels that identify such an object, $real selects containers as
+// opposed to a pod's cgroup and sandbox, and $window is how far back a value looks. withInit extends a query to init containers.
 
 // The names of the queries in fleet.queries and readFleet. Their answers have the same names, and errors show them.
 const (
@@ -246,6 +254,8 @@ type workload struct {
 	missing       []missingSeries // the series that Prometheus lacks for it
 	storedService *model.Service  // if its pod is made up from stored sizes, one of those; otherwise nil
 
+	// The first four fields say what Prometheus shows of the object itself. declared and isUndeclared are both false if no workload of its
+	// kind has a series in the cluster, as with a custom resource. addPods derives the last two fields.
 	labeled         bool // it has a series of labels
 	declared        bool // kube-state-metrics has a series for the object, such as kube_deployment_spec_replicas
 	isUndeclared    bool // it lacks that series, although others of its kind have it
@@ -321,6 +331,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.autoscalersErr = err
 	f.addAutoscalers(scalers)
 	f.addContainers(answers, p.Engines)
+	// Note which workloads a tool for canary releases copies, such as from web to web-primary.
 	f.findCopies(answers[deploymentOwners])
 
 	// Sizes and kills must not depend on cAdvisor. The usage reader reports its failures.
@@ -334,6 +345,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	f.markBoosts(answers[startingPods], p.catalog.getPresent())
 	f.hideKeptBoosts(answers[keptBoosts])
 	f.merged = f.findMergedClusters(answers[duplicates])
+	// Count the replicas of jobs and custom resources from their pods, as no series has their desired number.
 	if err := p.countPods(ctx, f); err != nil {
 		return nil, err
 	}
@@ -345,6 +357,7 @@ func (p *Prometheus) readFleet(ctx context.Context, from, to time.Time) (*fleet,
 	for _, w := range f.workloads {
 		f.addPods(w)
 		w.checkTargetContainers()
+		// The workload's team can opt out of Tidemark on the workload or on its pods.
 		w.OptedOut = w.Team.OptsOut() || w.PodsTeam().OptsOut() || kube.OptsOut(w.Labels)
 		w.AnnotationsMissing = f.findMissingAnnotations(w)
 	}
@@ -566,9 +579,9 @@ func (f *fleet) killedContainersOf(id podID) (killed []kube.KilledContainer) {
 	return killed
 }
 
-// markOwnersLimits sets AtOwnersLimit for the containers that have just been OOM-killed, if all recent scrapes show the same limit. Nothing
-// then suggests that Tidemark has resized the container, so the limit is taken to be the one that the people who own the workload have set.
-// signals has the new OOM kills and evictions, and the timeline of a kill has the scrapes around it.
+// markOwnersLimits marks the containers that have just been OOM-killed at the limit that the workload's team has set (AtOwnersLimit).
+// Prometheus does not show who has set a limit. But if all recent scrapes show the same one, nothing suggests that Tidemark has resized the
+// container. signals has the new OOM kills and evictions, and the timeline of a kill has the scrapes around it.
 func (f *fleet) markOwnersLimits(signals []signal) {
 	unchanged := map[containerID]bool{}
 	for _, signal := range signals {
@@ -603,8 +616,9 @@ func (f *fleet) servicesOf(id containerID) []*service {
 	return services
 }
 
-// countedContainer returns the container for which an OOM kill counts. An init container that was declared with the same memory as a
-// long-running container is raised only together with that one, so its kills count there. Any other container stands for itself.
+// countedContainer returns the container for which an OOM kill counts. That is normally the killed one. The exception is an init container
+// that was declared with the same memory as a long-running container of its pod. Tidemark raises such an init container only together with
+// the long-running one, so the kill counts for the latter.
 func (f *fleet) countedContainer(id containerID) containerID {
 	p := cmp.Or(f.pods[id.pod], &pod{})
 	for _, init := range p.inits {

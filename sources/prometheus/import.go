@@ -15,6 +15,14 @@ import (
 //
 // A second source, the Kubernetes source, watches the API server and knows only the present. If it reports a service, the imported sizes
 // end where that source's sizes begin.
+//
+// An import has four steps:
+//  1. beginImportIfNeeded sets importUntil, which marks the import as running.
+//  2. The usual reads (sizes.go) go through the past and collect rows. pendingSizes gets the rows of the services that this source reports.
+//     pendingPast gets those of the services that another source reports.
+//  3. endImport stores pendingPast, and lists all imported services in unannounced.
+//  4. announceImport asks the server to evaluate those services, that is, to compute their recommendations anew. It waits until a separate
+//     reader has imported their usage too, which that reader shows by setting usageEnd.
 
 const (
 	// servicesForImport is how many services the source samples to find out when the stored sizes begin.
@@ -69,7 +77,8 @@ func (r *stateReader) endImport(ctx context.Context) error {
 	}
 	var own []model.Service
 	for _, row := range r.pendingSizes {
-		// When both sources start together, the Kubernetes source reports a service while its history is being read.
+		// When both sources start together, the Kubernetes source may begin to report a service (isForeign) while its history is being
+		// read. The rows that this source has collected for the service so far then count as past sizes.
 		if row.Source == r.catalog.source && r.catalog.isForeign(r.catalog.size(row.Name)) {
 			r.pendingPast = append(r.pendingPast, row)
 		} else {

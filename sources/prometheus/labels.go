@@ -68,8 +68,12 @@ func (f *fleet) addLabels(matrix prommodel.Matrix, known []Metadata) {
 	}
 }
 
-// labelsLocked returns the labels of a workload's services. A stored label that Prometheus does not show is removed only if
-// kube-state-metrics is known to export that label, since only then is it sure that the workload has lost it. c.mu must be held.
+// labelsLocked returns the labels of a workload's services: those that Prometheus shows now, plus some of the stored ones. c.mu must be
+// held.
+//
+// Suppose that the service is stored with team=shop, and Prometheus does not show that label now. There are two cases:
+//   - kube-state-metrics is known to export the label team (isVisible). So the workload has really lost it, and it is dropped.
+//   - The label may just be missing from the allowlist. It is kept, and the labels are marked as incomplete.
 func (c *catalog) labelsLocked(f *fleet, w *workload, stored model.Service) map[string]string {
 	labels := maps.Clone(w.Labels)
 	// Without an allowlist, kube-state-metrics has no series of labels. Older versions have empty ones.

@@ -19,9 +19,15 @@ import (
 )
 
 // Many monitoring stacks drop some series of cAdvisor and kube-state-metrics. What the source cannot see must not be taken for low usage,
-// or for the absence of OOM kills. So this file finds the series that each service lacks, and warns of them in the status. Where a
-// scale-down would be unsafe, it also holds the resource: it gives the service a label, for which the recommender does not scale that
-// resource down.
+// or for the absence of OOM kills. So this file finds the series that each service lacks. Where a scale-down would be unsafe, it sets a
+// hold: a label on the service, for which the recommender does not scale that resource down. The steps are:
+//  1. findMissing notes the series that whole workloads lack. It needs only the answers from which the fleet was built.
+//  2. seriesChecker.check runs further queries (seriesChecks), which find the containers that lack a series.
+//  3. seriesChecker.hold turns both kinds of findings into labels, and decides which stored holds end.
+//  4. seriesChecker.warn lists the missing series in the status.
+//
+// For example, a container has restarted, but Prometheus has no reason for its last termination. That may have been an OOM kill, so the
+// service's memory gets a hold. The hold ends when the series appears, or eight days (recommender.Window) after it was last found missing.
 //
 // A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. In the queries, $container and $pod stand
 // for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, $window is how far back a value looks, and $age is
@@ -176,9 +182,12 @@ func seriesChecks(state scrapeInterval) []seriesCheck {
 		old         = " and on ($pod) (time() - last_over_time(kube_pod_created[$window]) > $age)"
 		// cAdvisor gives a container a new id when it restarts.
 		newID = `count by ($container) (count by ($container, id) (last_over_time(container_memory_working_set_bytes{$real}[$window]))) > 1`
-		// restarted finds the containers that should have a reason for their last termination. The kubelet forgets some terminations, so an
-		// old restart counts only if the whole cluster lacks the reason. The other cases are a restart within the window, a time of
-		// termination, and a new id in an old pod that has no restart counter.
+		// restarted finds the containers that should have a reason for their last termination. Its four alternatives are:
+		//   - The container has restarted at any time, and the whole cluster lacks the series of the reason. If only this container lacks
+		//     it, the kubelet may just have forgotten the termination.
+		//   - It has restarted within the window.
+		//   - It has a time of termination.
+		//   - It has no restart counter, but has got a new id in a pod that is older than the window.
 		restarted = fmt.Sprintf("((%s > 0) unless on (cluster) %s) or (max by ($container) (%s) > 0) or %s or ((%s)%s unless %s)",
 			restarts, reason, restartsWithin("$window"), timestamp, newID, old, restarts)
 		running = fmt.Sprintf("max by ($pod) (%s == 1%s unless on ($pod) %s == 0)",
@@ -320,9 +329,9 @@ func (c *seriesChecker) check(ctx context.Context, f *fleet) error {
 		hasNewWorkload = hasNewWorkload || f.hasRun(w) && !c.known[ref]
 	}
 	for _, check := range checks {
-		// For old history, most checks are skipped, because a later round would replace their answers. Two kinds still run. A series that
-		// may have hidden an OOM kill leads to a hold that lasts. And a workload that is seen for the first time gets the checks that can
-		// hold it, because a job may not run again.
+		// For old history, most checks are skipped, because the next span would replace their answers. Two kinds still run:
+		//   - The checks for a series whose absence may have hidden an OOM kill (having is set), because their holds outlast the span.
+		//   - All checks that can set a hold, if a workload is seen for the first time. It may be a job that does not run again.
 		holds := check.holdsCPU || check.holdsMemory || check.label != ""
 		if isOld && check.having == "" && (!holds || !hasNewWorkload) {
 			continue
@@ -359,10 +368,11 @@ func (f *fleet) hasRun(w *workload) bool {
 	return w.hasLivePods || slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].lastLive.After(f.from) })
 }
 
-// hold finds the series that each service of a fleet lacks, and gives the service the labels that stop a scale-down. A stored hold stays
-// until a check has shown that the series is there.
+// hold finds the series that each service of a fleet lacks, and gives the service the labels that stop a scale-down. The value of such a
+// label is the name of the missing series, so the stored labels tell which check has set a hold before (isHeld). A stored hold stays until
+// a check has shown that the series is there.
 //
-// Each case of the switch either goes on to the next service, which means no hold, or falls out of the switch to set the hold.
+// In the switch, continue means no hold. Every other path, including that on which no case matches, sets the hold.
 func (c *seriesChecker) hold(f *fleet) {
 	for _, s := range f.services {
 		s.missing = slices.Clone(s.workload.missing)

@@ -13,8 +13,14 @@ import (
 )
 
 // The pods of a DaemonSet may need very different sizes on different nodes. So a DaemonSet that runs in several node pools is split: it
-// gets a service for each pool. It also keeps the service for all of its pods, which is called the whole. A container belongs to the
-// service of its pool, and its samples are copied to the whole. A policy may name the node label that tells the pools apart.
+// gets a service for each pool. It also keeps the service for all of its pods, which is called the whole. For example, a DaemonSet with 3
+// pods in the pool gpu and 20 in the pool web has three services, with 3, 20 and 23 replicas. The steps are:
+//  1. readNodesOfDaemons finds the labels of each pod's node (daemonNode.labels).
+//  2. readNodeLabels asks whether the policy names the label that tells the pools apart. catalog.nodeLabels has that name for each
+//     DaemonSet. If the policy names none, the source's own setting (catalog.poolLabel) and the well-known labels apply.
+//  3. splitLocked decides which pools there are. The result is stored in the labels of the whole, from which kube.SplitOf reads it.
+//  4. poolsLocked makes a copy of the workload for each pool, with only that pool's pods, replicas and OOM kills.
+//  5. withWholes copies each sample from the service of a pool to the whole.
 //
 // A service is one container of a workload. A fleet is a snapshot of the workloads and pods in a span of time, either the present or a part
 // of history. The catalog maps its containers to services, and remembers what is stored of each. Another source is a second reporter of the
@@ -186,6 +192,7 @@ func (c *catalog) poolsLocked(f *fleet, w *workload, split kube.Split) map[strin
 	for _, pool := range split.Pools {
 		part := *w
 		part.pods, part.Shortages, part.Killed, part.changes = byPool[pool], nil, nil, nil
+		// Derive the pool's live pods from part.pods.
 		f.addPods(&part)
 		names := map[string]bool{}
 		for _, id := range part.pods {

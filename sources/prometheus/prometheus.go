@@ -1,8 +1,12 @@
 // Package prometheus copies usage, sizes and OOM kills of Kubernetes workloads from Prometheus.
 //
-// Two readers move forward in time, each at its own pace: one for usage, and one for sizes and signals. So a usage query that is
-// slow or fails does not delay an OOM kill. A third looks for shortages of CPU. They share a catalog, which maps containers to
-// services.
+// Three readers run side by side, so that a usage query that is slow or fails does not delay an OOM kill:
+//   - usageReader (the variable usage) copies the usage of CPU and memory.
+//   - stateReader (state, or the task "sizes") copies sizes and signals.
+//   - surgeReader (surges) looks for present shortages of CPU.
+//
+// The first two each have a position in time, and read forward from there in rounds of queries. resume sets those positions, and follow
+// runs the readers. They share a catalog, which maps containers to services and remembers the newest stored size of each service.
 //
 // A service is one container of a workload, and its size is its requests and replicas. A signal is an event, such as an OOM kill, for which
 // Tidemark's server evaluates a service at once. A fleet is a snapshot of all workloads and pods. A source is a program that reports such
@@ -245,8 +249,12 @@ func (p *Prometheus) resetReaders(usage *usageReader, state *stateReader) {
 
 // resume finds out which services exist, and where the readers have to begin.
 //
-// It reads the present fleet and the stored sizes. The usage reader then begins at the first ten minutes within Backfill whose usage is not
-// stored. Where the reader of sizes begins depends on who has stored sizes before.
+// It reads the present fleet and the stored sizes, and then sets the two positions. Usage is stored in slots of ten minutes. The usage
+// reader begins at the first slot within Backfill that is not stored. Where the reader of sizes begins depends on who has stored sizes
+// before; see the switch at the end.
+//
+// For example, Backfill is eight days, and the source has been down since 12:05 today. The newest stored slot is that of 12:00, which may
+// be incomplete. So the usage reader begins at 12:00, and the reader of sizes one slot earlier, at 11:50.
 func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stateReader) error {
 	measuring, cancel := context.WithTimeout(ctx, killInterval)
 	defer cancel()
@@ -278,6 +286,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 	p.catalog.setPresent(f)
 
 	begin := now.Add(-p.Backfill).Truncate(recommender.SlotLength)
+	// Choose how much history one round of queries covers: the more pods, the less.
 	usage.longest = min(longestRound, max(historyAtOnce, podTimeAtOnce/time.Duration(max(1, len(f.pods))))).Truncate(time.Hour)
 	usage.atOnce = usage.longest
 	usage.stored, err = p.storedSlots(ctx, f, begin)
@@ -285,6 +294,7 @@ func (p *Prometheus) resume(ctx context.Context, usage *usageReader, state *stat
 		return err
 	}
 	maps.DeleteFunc(usage.stored, func(start int64, _ bool) bool { return start > now.Unix() }) // A clock was ahead.
+	// newest is the start of the newest stored slot, or begin if none is stored.
 	newest := begin
 	if len(usage.stored) > 0 {
 		newest = time.Unix(slices.Max(slices.Collect(maps.Keys(usage.stored))), 0)
@@ -331,8 +341,9 @@ func (p *Prometheus) warnOfCollisions(ctx context.Context, f *fleet) {
 
 // storedSlots returns the starts of the slots (periods of ten minutes) whose usage is stored, and need not be read again.
 //
-// It looks at a sample of services from up to four groups: main containers or sidecars, with or without a stored size. A slot counts only
-// if each group has usage in it. The tables may have none yet for sidecars, and a workload that was renamed has none under its new name.
+// Asking about all services would be costly, so it looks at a sample. But some kinds of services may lack usage that others have: sidecars
+// may never have been stored, and a renamed workload has nothing under its new name. So it samples up to four groups: main containers and
+// sidecars, each with and without a stored size. A slot counts as stored only if every group has usage in it.
 func (p *Prometheus) storedSlots(ctx context.Context, f *fleet, since time.Time) (map[int64]bool, error) {
 	type group struct{ isSidecar, isUnknown bool }
 	groups := map[group][]string{}

@@ -19,7 +19,15 @@ import (
 
 // The server keeps a service's memory above a past OOM kill, and above a scale-down that was undone, for much longer than it looks at
 // usage. A source that starts with empty tables would not know of those events. So its first import also reads the time before the history
-// of usage, as far back as --recall says, but coarsely: one size a day, and the OOM kills with their sizes.
+// of usage, as far back as --recall says, but coarsely: one size a day, and the OOM kills with their sizes. recall takes these steps:
+//  1. recallSpan collects a pastSize for each container and day, and one for each kill. servicesOfPast tells which of today's services a
+//     container of that time belongs to.
+//  2. inOrder reduces those to one size for each service and time.
+//  3. queuePast turns them into a row for each change of size, and a signal for each kill.
+//  4. startsAfterScaleDowns records when a pod has first started with each lowered memory.
+//
+// For example, the daily limits are 2Gi, 2Gi, 1Gi, 1Gi and 2Gi, with a kill on the fourth day. That gives three rows (2Gi, 1Gi, 2Gi), and
+// one kill at 1Gi.
 //
 // A service is one container of a workload, and a fleet is a snapshot of all workloads and pods. To queue a size or a kill is to add it to
 // the reader's pending lists, which are stored later. In the queries, $container and $pod stand for the labels that identify one, $window
@@ -102,7 +110,10 @@ func pastSizeQueries() map[string]string {
 	}
 }
 
-// pastKillsQuery returns the containers that were OOM-killed within a step: restarts for that reason, ends of jobs, and kills of child processes.
+// pastKillsQuery returns the containers that were OOM-killed within a step. Its three alternatives are:
+//   - The restart counter has risen, and the last termination was an OOM kill.
+//   - A container that has never restarted, as in a job, has newly ended with an OOM kill.
+//   - cAdvisor's counter of OOM events has risen, which also shows the kill of a child process.
 func pastKillsQuery() string {
 	seen := func(series, offset string) string {
 		return "max by ($container) (" + withInit("last_over_time("+series+"[$window]"+offset+")") + ")"
@@ -226,9 +237,11 @@ func inOrder(sizes []pastSize) []pastSize {
 	return slices.CompactFunc(sizes, func(a, b pastSize) bool { return a.time.Equal(b.time) })
 }
 
-// startsAfterScaleDowns returns a slot (ten minutes of usage) that only says that a pod has started, for the first new pod with or after
-// each scale-down of memory. A start may need more memory than normal work, so the server treats a scale-down as unproven until a pod has
-// started with the lower size. Without these slots, any OOM kill months later would revert the scale-down.
+// startsAfterScaleDowns finds, for each scale-down of memory, the first new pod that has had the lower size. It reports that pod's start as
+// a slot (a record for ten minutes of usage) that has no usage, and only says Starting.
+//
+// A start may need more memory than normal work, so the server treats a scale-down as unproven until a pod has started with the lower size.
+// Without these slots, any OOM kill months later would revert the scale-down.
 func startsAfterScaleDowns(sizes []pastSize) (slots []recommender.Slot) {
 	awaitsStart := false
 	for i := 1; i < len(sizes); i++ {

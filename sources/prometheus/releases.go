@@ -17,8 +17,13 @@ import (
 // of a workload) has a label, labelname.Releases, that lists its releases. A release that ran out of memory, which is called a shortage, is
 // followed by "=" and the limit at which it did: "5d4f8,7c9b6=1073741824".
 //
-// One read of history covers hours, and its result is a fleet: the workloads and pods of that span. Within it, a release may be rolled out,
-// be OOM-killed and be rolled back. This file finds out in which order that happened, and stores each value of the label with its time.
+// One read of history covers hours, and its result is a fleet: the workloads and pods of that span. Within it, a release may be rolled out
+// at 10:00, be OOM-killed, and be rolled back at 10:20. The label at the end of the span would not show that order. So this file stores
+// each value of the label with its time:
+//  1. addShortages notes each kill on the pod that had it.
+//  2. readReleaseChanges computes the label at each start and end of a pod, and keeps the values in service.releaseChanges.
+//  3. queueReleaseChanges puts a row for each value between the other rows of the service, such as those for new sizes. catalog.sizeBefore
+//     returns the service's newest row so far.
 
 // releaseChange is the value of labelname.Releases from a time on.
 type releaseChange struct {
@@ -98,9 +103,11 @@ func (f *fleet) releaseChangesOf(s *service, label string) (changes []releaseCha
 	return changes
 }
 
-// queueReleaseChanges is called before a row, the state of a service from the time since on, is queued for storage. For each earlier change
-// of releases, it queues a copy of the service's previous row with the new label. It removes those changes from s.releaseChanges, whose
-// first entry is always the one in force, and returns row with that label.
+// queueReleaseChanges queues the changes of the label that come before a row, and returns that row with the label of its time. The row is
+// the state of a service from the time since on, and the caller queues it next.
+//
+// Each earlier change becomes a copy of the service's previous row, with the new label. The first entry of s.releaseChanges is always the
+// one in force, so an entry is removed when its successor is reached.
 func (r *stateReader) queueReleaseChanges(s *service, row model.Service, since time.Time) model.Service {
 	for len(s.releaseChanges) > 1 && !s.releaseChanges[1].time.After(since) {
 		s.releaseChanges = s.releaseChanges[1:]

@@ -13,8 +13,11 @@ import (
 	"github.com/tidemark-project/tidemark/internal/kube"
 )
 
-// This file finds how many replicas each workload had over time. For a Deployment, a StatefulSet or a DaemonSet, kube-state-metrics exports
-// the desired number. For a CronJob or a custom resource, the source counts the live pods.
+// This file finds how many replicas each workload had over time, and puts that into workload.changes. There are two ways:
+//   - For a Deployment, a StatefulSet or a DaemonSet, kube-state-metrics exports the desired number. readDesiredReplicas reads it.
+//   - For a CronJob or a custom resource, countPods counts the live pods. It finds when each pod started and ended (readLifetimes), and
+//     adds those up (livePodsOf). For a job it removes the short pauses (withoutPauses). So a CronJob that runs for one minute in every
+//     five has one replica all the time, while an hourly one has none between its runs.
 //
 // The results go into a fleet, which is a snapshot of the workloads and pods between f.from and f.to. In the queries, $workload and $pod
 // stand for the labels that identify one, and $window for how far back a value looks.

@@ -11,9 +11,15 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// This file finds new OOM kills and evictions, for which the server evaluates a service at once. It works in two steps. Cheap queries find
-// the candidates: containers that may have such a signal. Then the raw samples of each killed container (see timeline) tell when it was
-// killed, and at which memory limit.
+// This file finds new OOM kills and evictions, which are called signals. The server evaluates a service at once when it gets one.
+// signalReader.read works in three steps:
+//  1. Cheap queries find the candidates: containers that may have a signal. The value of a candidate is a Unix time, which rises whenever
+//     there may be a new signal. A candidate whose time is not after its entry in signalReader.handled is skipped.
+//  2. The raw samples of each killed container (a timeline) tell when it was killed, and at which memory limit.
+//  3. The caller calls commit when it has dealt with the signals. That copies the candidates' times to handled.
+//
+// For example, a container is killed at 10:00:05. The query returns that time in every read from then on, but only the first read finds it
+// after handled. A second kill at 10:03:00 raises the value, and the timeline is searched only for kills after 10:00:05.
 //
 // In the queries, $container and $pod stand for the labels that identify one, $real leaves out a pod's own cgroup and sandbox, and $window
 // is how far back a value looks. withInit extends a query to init containers.
@@ -38,8 +44,8 @@ const (
 // stateSignalQueries returns the queries that find candidates in the series of kube-state-metrics. Each value is a Unix time that rises
 // whenever the container may have a new signal.
 //
-// The queries run every few seconds, and those for rare signals would read eleven series of each pod. So the usual queries include
-// podsWithRareSignals, and the rare ones are asked only about the pods that it finds.
+// usual runs every few seconds for all pods, and finds the kills that have a time. rare finds evictions and kills without a time, but would
+// read eleven series of each pod. So usual also includes podsWithRareSignals, and rare is asked only about the pods that this finds.
 func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 	// before returns the value that a series had before the window.
 	before := func(selector string) string {
@@ -58,8 +64,10 @@ func stateSignalQueries(scrape scrapeInterval) (usual, rare map[string]string) {
 	// The series of a replaced pod has another uid, so they are compared before they are aggregated.
 	restarted := fmt.Sprintf("max by ($container) (%[1]s > 0 unless %[1]s == %[2]s) or max by ($container) (%[3]s > 0)",
 		withInit("last_over_time("+restarts+"[$window])"), before(restarts), restartsWithin("$window"))
-	// Without the time of the termination, a kill shows in one of three ways: the container has restarted and its last reason is an OOM
-	// kill; that reason has appeared, and there is no restart counter; or the pod has newly failed with an OOM-killed container.
+	// Without the time of the termination, a kill shows in one of three ways:
+	//   - killedAgain: the container has restarted, and its last reason is an OOM kill.
+	//   - killedFirst: that reason has newly appeared, and there is no restart counter.
+	//   - killedForGood: the pod has newly failed with an OOM-killed container.
 	killedAgain := fmt.Sprintf("%s == 1 and (%s) unless %s", lastInWindow(lastKill), restarted, terminated)
 	killedFirst := fmt.Sprintf("%s == 1 unless on ($container) %s unless %s unless %s",
 		lastInWindow(lastKill), before(lastKill), lastInWindow(restarts), terminated)
@@ -160,6 +168,7 @@ func (r *signalReader) read(ctx context.Context, from, to time.Time) (signals []
 				for _, kill := range t.undatedKills(after) {
 					signals = append(signals, signal{candidate: c, time: kill.scraped, earliest: kill.earliest, timeline: t})
 				}
+				// The value of this kind is only the time of the query. Kills are handled as far as the scrapes reach.
 				found[c] = later(after, t.lastScrape())
 			case childKills:
 				for _, when := range t.childKills(after, found[c], lookback) {

@@ -15,14 +15,29 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size/sizing"
 )
 
-// This file has the reader of sizes. In each round it reads the new signals (OOM kills and evictions) and the fleet (all workloads with
-// their pods), compares each service with what is stored, and queues a row for each change. flush then writes the rows, and after them the
-// signals. A row is the state of a service from some time on: its size, its replicas and its labels. A row without a size deletes the
-// service. A service is asleep while it has no replicas but still exists.
+// This file has the reader of sizes. It compares what Prometheus shows of each service (one container of a workload) with what is stored,
+// and writes a row for each change. A row is the state of a service from some time on: its size, its replicas and its labels. A row without
+// a size deletes the service. A service is asleep while it has no replicas but still exists.
 //
-// A service is one container of a workload. The catalog remembers the newest row of each, stored or queued. Another source is a second
-// reporter of the same service, such as the one that watches the Kubernetes API. An agent is the program that applies recommended sizes,
-// and reports them. An import is the first run, which also reads past sizes.
+// In each round, readSpan reads the new signals (OOM kills and evictions) and the fleet (all workloads with their pods). It queues signals
+// (queueSignals), changes (queueSize) and deletions (queueDeletions) in the reader's pending lists. flush then writes the rows, and after
+// them the signals.
+//
+// Three versions of a service are compared:
+//   - s.Service is what Prometheus shows in this round.
+//   - r.seen has what Prometheus showed in the round before.
+//   - catalog.size is the newest row, stored or queued. It may be from an agent, the program that applies recommended sizes. An agent
+//     reports a new size before Prometheus shows it.
+//
+// Another source, such as the one that watches the Kubernetes API, may report the same service (hasOtherSource). This reader then leaves
+// the present size to that source, and adds only past sizes during the import, which is its first run. catalog.sizeBefore is the row that
+// the next queued row follows: the newest imported row for such a service, and otherwise the same as catalog.size.
+//
+// Every row passes through some of these functions, each of which calls the next:
+//  1. queueWithReplicas first queues the earlier changes of replicas.
+//  2. queueRowOf first queues the earlier changes of the running versions of the pod template.
+//  3. queueAnyRow diverts the row to pendingPast if another source reports the service.
+//  4. queueRow adds the row to pendingSizes, unless it says nothing new.
 
 const (
 	// maxScrapeDelay is how long Prometheus may still show the old size after an agent has reported a new one.
@@ -236,9 +251,10 @@ func (r *stateReader) sizeAtKill(s *service) model.Service {
 	return r.catalog.size(s.Name)
 }
 
-// noteRaisedPod handles a pod that was OOM-killed with less memory than its service has, and that has been raised since. An agent is
-// usually faster than a scrape, so the source may never see that pod as undersized. It sets the label that says when the pod was raised.
-// Without it, the server would report the service as having such a pod until the kill is ten minutes old.
+// noteRaisedPod handles a pod that was OOM-killed with less memory than its service has, and that has been raised since. For example, the
+// service has 2Gi, and one pod still had 1Gi at its kill. An agent is usually faster than a scrape, so the source may never see that pod as
+// undersized. The server would then report the service as having an undersized pod until the kill is ten minutes old. So noteRaisedPod sets
+// the label UndersizedUntil, which says that the pod has been raised by now.
 func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
 	if f.isHistory || s.Labels[labelname.UndersizedPod] != "" {
 		return
@@ -257,6 +273,9 @@ func (r *stateReader) noteRaisedPod(f *fleet, s *service, killed signal) {
 //
 // It first handles the cases in which few rows or none are needed. Otherwise it queues, in the order of time, the size at each OOM kill and
 // then the present size, with the changes of replicas in between. since is the time from which the next row applies.
+//
+// For example, in a span of history a pod is created with 1Gi at 10:00, killed at 11:00, and resized in place to 2Gi at 11:01. Prometheus
+// shows only 2Gi at the end of the span. The rows are 1Gi from 10:00, and 2Gi from 11:01.
 func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time.Time) {
 	if s.hasOtherSource {
 		if reported := r.catalog.size(s.Name); !f.isHistory && !r.serverSeesConflict(reported, s) {
@@ -283,6 +302,7 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time
 	if mayBeStale || (f.isHistory && (f.to.Before(stored.Time) || !r.catalog.getPresent().clusters[s.workload.Cluster])) {
 		return
 	}
+	// A new size is taken to begin with the newest pod, and the first size of a service with its oldest pod.
 	since := later(f.from, slices.MaxFunc(s.workload.Pods, byCreation).Created)
 	if !stored.Exists() {
 		since = later(f.from, s.workload.oldestPod)
@@ -297,7 +317,7 @@ func (r *stateReader) queueSize(f *fleet, s *service, kills []kill, resized time
 		then := s.Service
 		then.Size.MemoryBytes, then.Limits.MemoryBytes = kill.memory.Request, kill.memory.Limit
 		switch {
-		case kill.memory.Limit == s.Limits.MemoryBytes:
+		case kill.memory.Limit == s.Limits.MemoryBytes: // The kill was at the present size.
 			r.queueWithReplicas(replicas, s.Service, earlier(later(since, resized), kill.time))
 		case (f.isHistory || !stored.Exists()) && kill.memory.Request > 0 && kill.time.After(stored.Time):
 			r.queueWithReplicas(replicas, then, earlier(since, kill.time))
@@ -449,6 +469,7 @@ func (r *stateReader) isGone(f *fleet, seen *seenService) bool {
 // flush writes the sizes, and then the signals that depend on them.
 func (r *stateReader) flush(ctx context.Context) error {
 	rows := slices.Clone(r.pendingSizes)
+	// Once in each repeatInterval, a server also gets the sizes that have not changed.
 	if r.Server != nil && r.read.Sub(r.repeated) >= repeatInterval {
 		r.repeated = r.read
 		for name, s := range r.catalog.getPresent().services {

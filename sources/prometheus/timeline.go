@@ -16,14 +16,22 @@ import (
 )
 
 // The server raises a container from the memory limit at which it was OOM-killed. Suppose that one scrape shows a limit of 1Gi, and the
-// next shows 2Gi and a kill. If the kill happened at 1Gi but is reported at 2Gi, the container is raised again for nothing. This file reads
-// the raw samples around a kill, to tell when it happened and which limit was in force.
+// next shows 2Gi and a kill. If the kill happened at 1Gi but is reported at 2Gi, the container is raised again for nothing. So
+// readTimelines reads the raw samples around a kill into a timeline, which answers two questions.
 //
-// A resize that is made while a container is down may not reach the pod's cgroup. The agent then adds one page to the memory while the
-// container runs, so that the kubelet applies the limit again. That is called a nudge.
+// When was the container killed? There is a method for each way in which a kill shows:
+//   - kills uses the time of the last termination, if kube-state-metrics exports it.
+//   - undatedKills does without that time, and compares the restart counter and the reason from scrape to scrape.
+//   - childKills finds the kills of child processes, which only cAdvisor's counter of OOM events shows.
 //
-// The agent is Tidemark's program that resizes pods. A service is the same container in all pods of a workload, and its stored size is what
-// was last reported for it.
+// Which limit was in force? The pod's spec alone does not tell, because a resize that is made while a container is down may not reach the
+// pod's cgroup. memoryAt begins with the limit of the first scrape, and accepts each later resize only if resizeTookEffect finds evidence
+// for it. In the example, a usage of 1.5Gi before the kill would be such evidence. At last, cgroupLimit may show that the kernel has
+// enforced a lower limit.
+//
+// The agent is Tidemark's program that resizes pods. If a resize has not reached the cgroup, the agent adds one page to the memory while
+// the container runs, so that the kubelet applies the limit again. That is called a nudge. A service is the same container in all pods of a
+// workload, and its stored size is what was last reported for it, for example by the agent.
 
 const (
 	// resizeTimeout is how long a resize counts as not in force if nothing shows whether it is. It is twice the kubelet's longest
@@ -313,9 +321,11 @@ func (t *timeline) memoryAt(killed time.Time, stored model.Service) sizing.Amoun
 		return sizing.Amount{}
 	}
 	inForce := scrapes[0].memory
-	// If the kill was before the first scrape, an agent may have raised the limit in between. So the limit of that scrape counts only for a
-	// new pod, and only in two cases. Either the service has no stored size, so that no agent can have raised the pod. Or the pod is
-	// smaller than its service: it then has had no more than it shows, and a kill without a limit would count at the service's higher one.
+	// If the kill was before the first scrape, an agent may have raised the limit in between. So the limit of that scrape counts only if
+	// the pod is new, and one of these is true:
+	//   - The service has no stored size, so no agent can have raised the pod.
+	//   - The pod has less memory than its service. It then has had no more than it shows. Returning 0 would be worse, because the server
+	//     would count the kill at the service's higher limit.
 	first := scrapes[0]
 	isNew := first.time.Sub(first.podCreated) <= maxScrapeDelay
 	mayBeRaised := stored.Size.Replicas > 0 && first.memory.Limit >= stored.Limits.MemoryBytes
@@ -409,7 +419,8 @@ func (t *timeline) exceededOldLimit(before, after *scrape, killed time.Time) boo
 		return after.memory.Limit > before.memory.Limit
 	}
 	// If the pod has other containers, its peak includes their memory, and cannot be compared with this container's limit. Instead, the
-	// peak must have risen by at least three quarters of the raise since the last kill at the old limit.
+	// peak must have risen by at least three quarters of the raise since the last kill at the old limit. For example, the pod's peak was
+	// 1.2Gi after a kill at 1Gi. A raise to 2Gi has then taken effect if the peak has reached 1.95Gi.
 	raise := after.memory.Limit - before.memory.Limit
 	return raise > 0 && before.oomKilled && anyBetween(t.podPeak, before.terminated.Add(time.Second), 0, newestBetween(t.podPeak, before.time, killed)-raise*3/4)
 }

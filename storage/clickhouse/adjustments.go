@@ -14,9 +14,15 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A source reports that a service's memory went from 1 GiB to 2 GiB, but not why. So Tidemark stores each target (the size that it tells an
-// agent to apply) together with its cause, and later matches the reported changes with those targets. Without that, a raise by Tidemark
-// would look like a raise by a person, and that would lift the caps on further raises.
+// A source reports that a service's memory went from 1 GiB to 2 GiB, but not why. A raise by Tidemark would then look like a raise by a
+// person, and that would lift the caps on further raises. So Tidemark keeps a record of its own requests:
+//  1. saveAdjustments stores each target (the size that Tidemark asks to be applied) with its cause, such as "2 GiB because of an OOM
+//     kill". An adjustment is such a row, for one resource.
+//  2. When the past sizes of a service are read into a changeList, readTargets adds the targets of that time to the list.
+//  3. addCauses matches each change of size with a target, and gives the change that target's cause.
+//
+// A change without a match is known not to be Tidemark's only if no target of that time is missing. Old versions of the tables did not
+// store all targets, so targetsCompleteAfter tells from when on they are complete.
 //
 // A service is one container of a workload, a source is a program that reports its size, and an agent is one that resizes its pods.
 // Temporary CPU is added for a surge of load and taken back later. The lasting CPU is the amount without that part.
@@ -51,9 +57,11 @@ func (db *DB) saveAdjustments(ctx context.Context, changes []model.Change) error
 	return db.insertOptional(ctx, adjustmentsTable, columns, rows)
 }
 
-// checkCPUCauses tests whether the table of adjustments can be read, and records a failure in h, the histories that are being read. It is
-// for services that are short of CPU, and whose CPU may be about to change for the first time. They have no changes yet, so readTargets
-// would not read the table, and nobody would notice that it cannot be used.
+// checkCPUCauses tests whether the table of adjustments can be read, and records a failure in h, the histories that are being read. The
+// recommender then adds no temporary CPU, because that would later look like a person's raise.
+//
+// The services are those that are short of CPU. One whose size has never changed needs no targets, so readTargets would not notice that the
+// table cannot be used.
 func (db *DB) checkCPUCauses(ctx context.Context, h *histories, services []string) error {
 	if len(services) == 0 {
 		return nil
@@ -162,8 +170,9 @@ func (db *DB) readTargetsComplete(ctx context.Context) (time.Time, error) {
 
 // addCauses matches the new changes with the targets that have been read, and sets their causes.
 //
-// l.causes is the state of that matching. The changes that are older than about nine days are cached together with that state, and later
-// reads continue from there. So l.causes advances only over those old changes, and a copy of it handles the recent ones.
+// The matching goes from the oldest change to the newest, and l.causes is its state. That state is cached together with the changes that
+// are older than about nine days, and later reads continue from there. So l.causes must stop at the last old change, and a copy of it
+// handles the recent ones. The first change of each call of Add only supplies the size to start from, which is why the slices overlap.
 func (l *changeList) addCauses() {
 	byTime := func(a, b follow.Target) int { return a.Time.Compare(b.Time) }
 	for _, targets := range l.targets.ByResource {

@@ -15,9 +15,14 @@ import (
 // and signals affect a decision once they are nine days old (recommender.CondenseAfter). This file is the cache of condensed history: it
 // keeps those few in memory. All old rows are then read once a day, and each evaluation reads only the recent ones.
 //
-// The cutoff is the time that separates old rows from recent ones. An entry of the cache is used only while the tables still have the old
-// rows that it was made from. sizes.go checks that with a checksum, and signals.go with a count. So a size or a signal with an old date
-// counts at once when it is written or deleted. Only details, such as limits, that are added to an old size wait for the next day.
+// The cutoff is the time that separates old rows from recent ones. The sizes of a service go through this cycle:
+//  1. A read finds no entry, and reads all rows. changeList.condense thins out those before the cutoff, and its result is cached.
+//  2. Later reads get that entry, turn it into a list again (resume), and add only the rows from the cutoff on.
+//  3. Once a day the cutoff moves (sizesCutoff). The entry then no longer matches, and the cycle begins again.
+//
+// An entry is also used only while the tables still have the old rows that it was made from. sizes.go checks that with a checksum, and
+// signals.go with a count. So a size or a signal with an old date counts at once when it is written or deleted. Only details, such as
+// limits, that are added to an old size wait for the next day.
 //
 // A service is one container of a workload, an evaluation computes its recommendation, and a signal is an event such as an OOM kill. A size
 // is stored as a row of service_allocations (an allocation), with its limits in a row of details. A changeList is the list of a service's
@@ -114,6 +119,7 @@ func (l *changeList) condense(rows sizeRows) *condensedSizes {
 	if len(recent.allocations) == 0 || recent.hasFutureRows() {
 		return nil
 	}
+	// These are the details before the cutoff. The entry keeps only the last of them.
 	earlier := rows.details[:len(rows.details)-len(recent.details)]
 	// This is the number of entries before the cutoff.
 	releases := countWhile(l.releases, func(r recommender.RunningReleases) bool { return r.Time.Before(sizesCutoff(l.service, l.now)) })

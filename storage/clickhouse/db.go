@@ -79,7 +79,7 @@ type DB struct {
 	targetsCompleteFailure atomic.Pointer[error]     // why reading that time has last failed
 
 	// supersedeFailure is why the repair of sizes that are dated in the future has failed in the latest poll, if it has.
-	supersedeFailure atomic.Pointer[error] // why supersedeFuture has failed in the latest poll, if it has
+	supersedeFailure atomic.Pointer[error]
 
 	failingTables sync.Map // optional tables that are missing or forbidden, by name; see tolerate
 	failedReads   sync.Map // optional tables for which a read of histories has failed, by name; see tolerateRead

@@ -17,13 +17,19 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// A service is one container of a workload. Rows have up to three times: updated is when the service got the size, as the writer says;
-// arrived is when the row was inserted; and since, which only allocations have, is updated unless that was implausible, and then the time
-// of the insert.
+// The size of a service (one container of a workload) is stored in two tables. A row of service_allocations, an allocation, has the
+// requests and the replicas. A row of service_allocation_details adds the limits, the workload, and who has set the size. This file reads
+// those details, and finds the ones for an allocation (detailsOf):
+//   - An allocation's own details have the same service, the same updated_at and the same requests (belongTo).
+//   - Details are optional, so an allocation may have none. It then inherits the last ones before it, with scaled limits. If those have a
+//     request of 1Gi and a limit of 2Gi, an allocation with a request of 2Gi gets a limit of 4Gi.
+//
+// Rows have up to three times:
+//   - updated is when the service got the size, as the writer says.
+//   - arrived is when the row was inserted.
+//   - since, which only allocations have, orders them. It equals updated, unless that was implausible. It is then the time of the insert.
 
-// details is a row of service_allocation_details. A service's size is stored in two tables: service_allocations has its requests and
-// replicas (an allocation), and the details add its limits, its workload, and who has set the size. The two rows share the service,
-// updated_at and the requests. Details are optional.
+// details is a row of service_allocation_details.
 //
 // ClickHouse has no transactions, so details are written before their allocation and read after it. A reader who sees a request therefore
 // also sees its limits.
@@ -158,6 +164,7 @@ func (db *DB) matchDetails(ctx context.Context, newest map[string]allocation, fo
 	var unmatched []string
 	for service, a := range newest {
 		last := found[service]
+		// Details from before the allocation are simply inherited. Later ones that are not its own may hide the right ones.
 		mayBeNewer := len(last) > 0 && last[0].updated >= min(a.since, a.updated)
 		if mayBeNewer && !last[len(last)-1].belongTo(&a) {
 			unmatched = append(unmatched, service)

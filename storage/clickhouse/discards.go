@@ -13,9 +13,16 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// When a source has reported wrong data, such as OOM kills that never happened, a person can discard the input of that period. This file
-// stores such discards and applies them. No row is deleted. Reads leave out the discarded rows, and do so before they merge rows or limit
-// their number.
+// When a source has reported wrong data, such as OOM kills that never happened, a person can discard the input of that period. No row is
+// deleted. Instead the period is stored, and reads leave out the rows in it.
+//
+// Discardable counts what a discard would cover, and SaveDiscard stores it. Every discard has a row in signal_discards. One that covers
+// more than signals (see Extent) also has a row in signal_discard_details. Reads apply the discards in one of three ways:
+//   - In SQL, by discards.condition, after readDiscards has loaded them. So rows are left out before a query merges them or limits their
+//     number.
+//   - In Go, also after readDiscards: cover tests a signal, and overlap tests a slot or an hour. A discard from 10:05 to 10:12 removes both
+//     the slot of 10:00 and that of 10:10.
+//   - In SQL by a subquery (readKeptSlots), for the reads that do not call readDiscards.
 //
 // A source is a program that reports data about services, each of which is one container of a workload. The input is signals (events such
 // as OOM kills), usage in slots of ten minutes, page cache by the hour, the memory settings of programs such as a JVM, and the advice of an
@@ -216,7 +223,8 @@ func (h *histories) dropDiscardedUsage() {
 		}
 		history.Usage = slices.DeleteFunc(history.Usage, isDiscarded)
 		for i := range history.Usage {
-			// That throttling is measured may have been inferred from a discarded slot, so it is inferred again from the rest.
+			// ThrottlingKnown says that the throttling of a slot was measured. That may have been inferred from a discarded slot, so it is
+			// inferred again from the remaining ones.
 			history.Usage[i].ThrottlingKnown = false
 		}
 		inferThrottlingKnown(history.Usage)
@@ -227,7 +235,8 @@ func (h *histories) dropDiscardedUsage() {
 // that its page cache is not. The conditions look up the discards in a subquery, so no separate query is needed. If the tables of discards
 // cannot be read, it calls read again with conditions that keep all slots.
 func (db *DB) readKeptSlots(services []string, since time.Time, read func(usageKept, cacheKept string) error) error {
-	// kept numbers the periods of so many seconds, expands each discard into the numbers that it overlaps, and excludes the slots in those.
+	// kept returns the condition that no discard which meets where touches the period of a slot. A period has the given seconds, and is
+	// identified by its number, Unix time / seconds. The subquery lists the numbers of all periods that each discard touches.
 	kept := func(where string, seconds int64) string {
 		return fmt.Sprintf(`(service, intDiv(toUInt32(slot), %d)) NOT IN (SELECT service,
 				arrayJoin(range(intDiv(greatest(toUInt32(start_time), %d), %[1]d), intDiv(toUInt32(end_time), %[1]d) + 1)) FROM %[3]s AND %s)`,

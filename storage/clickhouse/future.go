@@ -13,7 +13,13 @@ import (
 // while. The rows from that period would hide every size that is written during the next day.
 //
 // So a size that is written after such a row gets a copy, which is dated one millisecond after that row. All readers then find the copy,
-// and no row has to be changed. Settings have the same problem, which SaveSettings solves with readFutureSettings.
+// and no row has to be changed. For example, on Monday a service has these rows:
+//   - A, 1Gi, is inserted first, but is wrongly dated Tuesday 10:00.
+//   - B, 2Gi, is inserted when the clock is right again, and is dated Monday 11:00. A hides it.
+//   - supersedeFuture adds a copy of B, dated Tuesday 10:00:00.001. The current size is now 2Gi.
+//
+// For the list of past sizes, withoutSuperseded removes A and the copy, which leaves B at its true time. Settings have the same problem
+// with clocks, which SaveSettings solves with readFutureSettings.
 //
 // A service is one container of a workload, and its sizes are the rows of service_allocations. A row has three times: updated_at is when
 // the writer says that the size began, arrived_at is when the row was inserted, and since is updated_at, but normally no later than the

@@ -81,10 +81,14 @@ type boundedKey struct{}
 // The caller can then ask for fewer services.
 func Bounded(ctx context.Context) context.Context { return context.WithValue(ctx, boundedKey{}, true) }
 
-// readHistories reads one batch in two rounds of concurrent queries. The first reads usage, sizes, signals and settings. The second adds
-// details to the usage, and reads what only some services need, depending on the results of the first.
+// readHistories reads one batch in two rounds of concurrent queries:
+//  1. The first reads usage, sizes, signals, settings and advice.
+//  2. The second completes the slots of usage with throttling and page cache. It also reads what only some services need, such as CPU peaks
+//     and the times at which replicas have started. The results of the first round tell which services those are.
+//
+// A prefetch is a shortcut for a single service that has just been OOM-killed. Its usage was read ahead while the kill was being stored,
+// and is complete. If the prefetch can be used (hasWholeUsage), both rounds skip their queries about usage.
 func (db *DB) readHistories(ctx context.Context, h *histories, services []string) error {
-	// The usage of a single service may have been read ahead, while its OOM kill was being stored.
 	prefetch := db.takePrefetch(services, h.now)
 	var reads errgroup.Group // A failure does not cancel the other reads, because that would close their connections.
 	if prefetch == nil {
@@ -124,12 +128,13 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	if err := db.readTargetLimits(ctx, h, h.selectServices(services, needsTargetLimits)); err != nil {
 		return err
 	}
-	// A start is a slot in which a replica was starting, and an older start is one from before the usage that has been read. The services
-	// are selected before the queries begin, because those change the histories.
+	// readStarts finds when replicas have started. readOlderStart finds the CPU peaks of the last start before the usage that has been
+	// read. The services are selected before the queries begin, because those change the histories.
 	withOlderStart, withCPUPeaks := h.selectServices(services, needsOlderStart), h.selectServices(services, needsCPUPeaks)
 	withStarts, shortOfCPU := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUIncident)
 	reads.Go(func() error { return db.readStarts(ctx, h, withStarts) })
 	reads.Go(func() error { return db.readOlderStart(ctx, h, withOlderStart) })
+	// CPU may be added for a shortage only if the table that records the cause can be used.
 	reads.Go(func() error { return db.checkCPUCauses(ctx, h, shortOfCPU) })
 	if !hasWholeUsage {
 		reads.Go(func() error { return db.readCPUPeaks(ctx, h, withCPUPeaks) })

@@ -16,8 +16,12 @@ import (
 // a crash, an eviction, thrashing (reading the same data from disk again and again), or a shortage of CPU. This file reads the incidents
 // from the table service_trouble into histories.
 //
-// Some services have incidents all the time for months. So similar incidents within one period form a group, and at most two of each group
-// are kept. The periods get longer with age; see newIncidentKey.
+// Some services have incidents all the time for months. So the incidents are thinned out while they are read:
+//  1. incidentGroups.add puts similar incidents of one period into a group. The periods get longer with age, from a minute to a day.
+//  2. prune drops the oldest groups if there are too many.
+//  3. toIncidents turns each group into at most two incidents: the last one, and the first one or, for CPU, the highest.
+//
+// For example, shortages of CPU with 400, 900 and 600 millicores in one hour of yesterday become two incidents, of 900 and 600.
 //
 // A service is one container of a workload, and its history is the data from which its recommendation is computed.
 

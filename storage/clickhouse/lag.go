@@ -13,10 +13,18 @@ import (
 	"github.com/cenkalti/backoff/v7"
 )
 
-// This file handles a ClickHouse replica that lacks rows which other replicas have received. Normally the first queries wait briefly until
-// it has caught up. But a ClickHouse server that crashes may be the only one with its newest rows, and the others then cannot catch up
-// until it returns. Raising the memory of an OOM-killed container cannot wait that long. So queries read the rows that are there, and Lag
-// tells Tidemark's server to stop scale-downs meanwhile.
+// This file handles a ClickHouse replica that lacks rows which other replicas have received. A ClickHouse server that crashes may be the
+// only one with its newest rows, and the others then cannot catch up until it returns. Raising the memory of an OOM-killed container cannot
+// wait that long. So queries read the rows that are there, and Lag tells Tidemark's server to stop scale-downs meanwhile.
+//
+// Lag returns an error while lag.isBehind is set. That happens in two ways:
+//   - With replicated tables, the first queries on a replica wait in awaitSync while syncReplica makes it fetch the missing rows. If that
+//     takes more than three seconds (catchUpWait), syncReplica sets isBehind and lets the queries go on.
+//   - With sharded tables, a query fails if all replicas of a shard are behind. tolerateStaleShard then sets isBehind, and switches to
+//     query settings that accept such replicas.
+//
+// In both cases, catchUp tries the tables in the background until each is up to date, and isBehind is then cleared. awaitOtherReplicas is
+// separate from this. It waits once for one table, and returns an error instead of setting isBehind.
 //
 // All connections go to one replica at a time, db.replica. Its context r.ctx ends when another server is to be used. Its layout says
 // whether the tables are sharded, and has the settings that are sent with every query.

@@ -18,7 +18,12 @@ type layout struct {
 	settings chgo.Settings
 }
 
-// forContext returns the layout for one query: l plus the settings that overrideSettings and requireSetting have put into its context.
+// forContext returns the layout for one query: l plus the settings that its context asks for. A query's settings come from four places, of
+// which a later one wins:
+//  1. loadLayout chooses those that this kind of installation needs.
+//  2. overrideSettings adds some for one context. They are left out for a read-only user.
+//  3. The user's connection string may have some (db.settings).
+//  4. requireSetting turns on one that the statement cannot do without. It is sent even for a read-only user.
 func (db *DB) forContext(ctx context.Context, l *layout) *layout {
 	overrides, _ := ctx.Value(overridesKey{}).(chgo.Settings)
 	l = db.withOverrides(l, overrides)

@@ -12,13 +12,17 @@ import (
 	"strings"
 )
 
-// This file creates the tables and migrates them, as `tidemark schema apply` does. It also reads which tables exist (storedSchema).
-// pending.go decides which migrations have to run.
+// This file creates the tables and migrates them, as `tidemark schema apply` does. A migration is a numbered SQL script. The version of the
+// tables is the number of the last one that has completed, and the table schema_migrations records it. Apply takes these steps:
+//  1. Create reads what exists (found, a storedSchema), and compares it with what the user asks for (schema, a Schema).
+//  2. firstPending, in pending.go, returns the first migration to run. That is normally the one after the stored version, but it is an
+//     earlier one if a table has been lost.
+//  3. migrate runs that migration and all later ones.
+//  4. Apply then changes the two things that the user can choose and that Create leaves as they are: the retention, and the signal metrics.
+//     Those are the metrics, such as OOM kills, whose samples make Tidemark compute a new recommendation at once.
 //
-// A migration is a numbered SQL script, and the version of the tables is the number of the last one that has completed. The table
-// schema_migrations records it. A Schema is what the user asks for, including the retention and the signal metrics: the metrics, such as
-// OOM kills, whose samples cause an evaluation at once. With shards, the rows are in a second database (localDatabase), and the database
-// that queries use has only Distributed tables, which forward to the shards.
+// With shards, the rows are in a second database (localDatabase). The database that queries use then has only Distributed tables, which
+// forward to the shards.
 
 // Create creates the tables, or migrates them to this build's version. Existing tables keep their retention and signal metrics. If the
 // tables are up to date or newer, Create changes nothing, so the user then needs no right to alter them.
@@ -28,6 +32,7 @@ func (db *DB) Create(ctx context.Context, schema Schema) error {
 	if err != nil {
 		return err
 	}
+	// The connected server may be new and empty, so look for tables on the whole cluster.
 	found, inspectErr := db.inspectCluster(ctx, schema.Cluster, found)
 	schema, problems, err := db.checkCluster(ctx, schema, found)
 	if err != nil {
@@ -132,9 +137,11 @@ func (db *DB) widenMerges(ctx context.Context, schema Schema) error {
 	return nil
 }
 
-// Apply runs Create, and then changes the retention and the signal metrics where the schema sets them. It fails if a column is missing or
-// has another type. It does not add a missing column, because the existing rows would have empty values in it. A service with 0 replicas
-// counts as deleted, and a service without its labels would lose the label with which a person has stopped its resizes.
+// Apply runs Create, and then changes the retention and the signal metrics where the schema sets them.
+//
+// It fails if a column is missing or has another type. It does not add a missing column, because the existing rows would have empty values
+// in it, and those do harm. For example, a workload with 0 replicas counts as deleted, and one with empty labels has lost the label with
+// which a person has stopped its resizes.
 func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	ctx = withoutCatchUp(ctx)
 	if err := db.Create(ctx, schema); err != nil {
@@ -144,6 +151,7 @@ func (db *DB) Apply(ctx context.Context, schema Schema) error {
 	if err != nil {
 		return err
 	}
+	// Complete the schema with how the existing tables are kept, such as in shards.
 	schema = db.fitSchema(schema, found)
 	problems, err := db.checkColumns(ctx, schema)
 	if err != nil {

@@ -212,8 +212,8 @@ func capToPins(d *draft) {
 }
 
 // withoutOverruled removes the floors that an exact pin overrules, and lowers those that it overrules in part. The floors of overrides, of
-// rescues of memory and of what the policy demands stay as they are. It reuses the slice. In the switch, a case without "continue" keeps
-// the floor.
+// rescues of memory and of what the policy demands stay as they are, but under a revert only those of overrides do. It reuses the slice.
+// In the switch, a case without "continue" keeps the floor.
 func (f *facts) withoutOverruled(floors []Floor) []Floor {
 	kept := floors[:0]
 	for _, floor := range floors {

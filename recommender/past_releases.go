@@ -190,8 +190,8 @@ func (f *facts) abandonedRaise(rc resourceChange) *release {
 
 // forgetAbandonedReleases takes the OOM kills, other shortages and peaks that only abandoned releases have caused out of the history.
 //
-// It also has to undo the raises for those releases. For that it reuses the code for overrides, which are sizes that a person has set for a
-// limited time, and which are reverted when nothing asks for them any more. Although no person has made these raises, it marks them with
+// It also has to undo the raises for those releases. For that it reuses the code for overrides, which are pins and minimums that a person
+// has set, and which are reverted when nothing asks for them any more. Although no person has made these raises, it marks them with
 // AuthorOverride. They then look like overrides that have ended, so the size from before the release comes back at once.
 func (f *facts) forgetAbandonedReleases() {
 	h := f.history

@@ -340,8 +340,8 @@ func (c *caches) listPods(_ context.Context, w *pods.Workload) ([]corev1.Pod, er
 // The managed fields of a workload are large, and the agent reads only two facts from them. strip keeps one small entry for each:
 //
 //   - An entry with ownsSelector names the manager that has created a StatefulSet, which may be an operator.
-//   - An entry with ownsMode has the time at which the annotation tidemark.dev/mode was last written. A team turns sizing on or off by
-//     that.
+//   - An entry with ownsMode has the time of the last write by a manager that owns the mode or the opt-out, by which a team turns sizing
+//     off. That write may have been to any field (see lastWriteOfMode).
 var (
 	ownsSelector = metav1.NewFieldsV1(`{"f:spec":{"f:selector":{}}}`)
 	ownsMode     = metav1.NewFieldsV1(`{"f:metadata":{"f:annotations":{"f:` + labelname.OwnPrefix + modeSetting + `":{}}}}`)

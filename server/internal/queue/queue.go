@@ -35,7 +35,7 @@ type Trigger int
 const (
 	// Periodic is a routine request, such as from the sweep, the regular evaluation of all services.
 	Periodic Trigger = iota
-	// Manual is a request by a person.
+	// Manual is a request by a person. The server also uses it for some requests of its own that cannot wait for a batch.
 	Manual
 	// Signal is an event that needs a quick answer, such as an OOM kill.
 	Signal

@@ -67,7 +67,8 @@ func (ft *fitter) fitAmount(pod *replica, r pods.Resource, present, want pods.Am
 		if pod == nil || !ft.mayRaiseLimitAlone(pod, r) {
 			return false
 		}
-		// If a quota is full, the limit rises above the request only in a pod that was OOM-killed since its last resize.
+		// If a quota is full, the limit rises above the request only in a pod that was OOM-killed since its last resize, or whose
+		// limit is above its request already.
 		isLastResort := obstacle.lacksRoom && ft.isShortOfMemory(pod) && pod.WasKilledSinceResize()
 		return obstacle.isOnFullNode() || isLastResort || pod.Size[r].Limit > pod.Size[r].Request
 	}

@@ -111,7 +111,7 @@ func (p *placement) checkLargestNode(size pods.Size, leftOut map[string]bool) *A
 }
 
 // canAddNode reports whether the agent knows of an autoscaler that may add a node for a pod with a size: --largest-node is large enough, or
-// else Karpenter manages the pod's nodes. The sizes of the present nodes say nothing about that.
+// that flag is not set and Karpenter manages the pod's nodes. The sizes of the present nodes say nothing about that.
 func (p *placement) canAddNode(pod *replica, size pods.Size) bool {
 	if p.Agent.LargestNode != (pods.Size{}) {
 		return !p.Agent.LargestNode.IsBelow(p.successor(pod).TotalSize(size))

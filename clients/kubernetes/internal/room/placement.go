@@ -23,7 +23,8 @@ import (
 // controller creates in its place, must find a node. The methods answer three kinds of question, and the sizes that they take are those of
 // the whole pod:
 //   - Is there room on any node? FindNode asks for one pod, and HasRoomForMore for several at once.
-//   - Could the successor return to the pod's own node? FitsOwnNode checks only CPU and memory, and WhyNotOwnNode checks everything.
+//   - Could the successor return to the pod's own node? FitsOwnNode checks only CPU and memory, and WhyNotOwnNode all that the
+//     Placer evaluates.
 //   - Would the successor preempt other pods (WouldPreempt)?
 //
 // Most answers rest on countOn, which says how many new pods fit on one node. It subtracts the pods that run there, and then the room that

@@ -51,8 +51,10 @@ func drawSequence(seed uint64) sequence {
 	if bend := pick(d, themes...); bend != nil {
 		bend(d, &s)
 	}
-	if seed%seedsPerReleaseTheme == 0 {
-		d := dice{rand.New(rand.NewPCG(seed, 1))}
+	switch d := (dice{rand.New(rand.NewPCG(seed, 1))}); {
+	case seed%seedsPerRollbackTheme == 0:
+		themeOfRollback(d, &s)
+	case seed%seedsPerReleaseTheme == 0:
 		pick(d, releaseThemes...)(d, &s)
 	}
 	if seed%seedsPerPolicyTheme == 0 {

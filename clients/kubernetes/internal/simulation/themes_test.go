@@ -137,6 +137,29 @@ func themeOfBadRelease(d dice, s *sequence) {
 	s.weaveRelease(d, release, pick(d, drawPodDeletion, drawStarvation, drawNeighbour)(d))
 }
 
+// seedsPerRollbackTheme is how often themeOfRollback takes the place of the release themes.
+const seedsPerRollbackTheme = 50
+
+// themeOfRollback begins a sequence with a release that leaks, and rolls that back. The service has been raised by then, and the agent has
+// to lower it again. By chance, that happens in only one of some hundred sequences.
+func themeOfRollback(d dice, s *sequence) {
+	s.fleet.services[0] = serviceTraits{name: webDeployment, replicas: 3, size: half, deployer: pick(d, helm, flux), disruption: "rolling"}
+	s.fleet.nodes[0].memory, s.fleet.nodes[0].isFilled = 32*gi, false // The raises need room.
+	s.fleet.quota, s.fleet.policyAllows, s.fleet.kubelet.HasSwap = 0, 0, false
+	release := func(r *trial) {
+		r.SetProgramOfImage(leakyImage, leaksLater)
+		r.deploy(r.services[0], func(workload sim.Object) { sim.SetImage(workload, leakyImage) })
+	}
+	s.events[0].wait = 3 * time.Minute
+	s.events = slices.Insert(s.events, 0, event{wait: time.Minute, happen: release}, event{wait: 90 * time.Second, happen: rollBackFirstService})
+}
+
+func rollBackFirstService(r *trial) {
+	if first := r.services[0]; first.previous != nil && r.commit(first.deployer, first.previous) == nil {
+		first.manifest, first.previous = first.previous, first.manifest
+	}
+}
+
 // themeOfStuckRelease has a release never become ready, mostly with an edit of the memory. Meanwhile the old one comes to need more.
 func themeOfStuckRelease(d dice, s *sequence) {
 	more := pick[int64](d, 0, -128*mi, 128*mi, gi)
@@ -157,16 +180,11 @@ func (s *sequence) weaveRelease(d dice, release func(*trial), meanwhile ...func(
 	if first := &s.fleet.services[0]; first.name == statefulSet && d.oneIn(2) {
 		first.partition = first.replicas - 1
 	}
-	rollBack := func(r *trial) {
-		if first := r.services[0]; first.previous != nil && r.commit(first.deployer, first.previous) == nil {
-			first.manifest, first.previous = first.previous, first.manifest
-		}
-	}
 	fix := func(r *trial) {
 		r.deploy(r.services[0], func(workload sim.Object) { sim.SetImage(workload, fixedImage) })
 	}
 	events := []event{{wait: 20 * time.Second, happen: release}}
-	for _, happen := range append(meanwhile, pick(d, rollBack, rollBack, fix, func(*trial) {})) {
+	for _, happen := range append(meanwhile, pick(d, rollBackFirstService, rollBackFirstService, fix, func(*trial) {})) {
 		events = append(events, event{wait: pick(d, 20*time.Second, 90*time.Second, 3*time.Minute), happen: happen})
 	}
 	s.weave(d, events...)

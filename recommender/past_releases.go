@@ -1,6 +1,7 @@
 package recommender
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sort"
@@ -16,7 +17,7 @@ import (
 // An OOM kill is evidence about the release that was killed. Later releases inherit the memory that it demands, because most releases
 // change nothing about memory. Earlier releases do not. A rollback to one of them abandons the later release, and takes its kills, peaks
 // and raises out of the history. A release "was short" if it ran out of memory or was about to. The capacity is the limit, or else the
-// request.
+// request. The CPU that an abandoned release has used beyond the usual is taken out of the history too.
 //
 // A release is "abandoned" from the time of such a rollback, which release.rolledBack records. Window is the 8 days for which usage counts,
 // and resizeTime is the two minutes that a new limit may take to reach the pods, and so the margin around the times of reports.
@@ -49,7 +50,8 @@ type EarlierReleases struct {
 
 // release is all that is known of one release.
 type release struct {
-	Release
+	Name       string
+	ShortBytes int64 // the highest in any report
 
 	order      int       // 0 for the release that ran first, 1 for the next, and so on
 	begin, end time.Time // the end is zero while it runs
@@ -74,7 +76,7 @@ func newReleaseLog(h *History) releaseLog {
 		for _, reported := range report.Releases {
 			r := log[reported.Name]
 			if r == nil {
-				r = &release{Release: reported, order: len(ordered), begin: report.Time}
+				r = &release{Name: reported.Name, order: len(ordered), begin: report.Time}
 				log[r.Name], ordered = r, append(ordered, r)
 			}
 			if r.order >= newest {
@@ -83,7 +85,7 @@ func newReleaseLog(h *History) releaseLog {
 				// time, so hasRunLately is false. For one that is still running, r.end was just set to the report's time.
 				newest, hasRunLately = r.order, report.Time.Sub(r.end) <= Window
 			}
-			r.ShortBytes, r.UsedBytes = max(r.ShortBytes, reported.ShortBytes), max(r.UsedBytes, reported.UsedBytes)
+			r.ShortBytes = max(r.ShortBytes, reported.ShortBytes)
 			r.end, r.rolledBack = time.Time{}, time.Time{}
 			running = append(running, r)
 		}
@@ -97,21 +99,36 @@ func newReleaseLog(h *History) releaseLog {
 	return log
 }
 
-// abandonedPeriod is a time in which shortages of memory are attributed to a release that has since been rolled back.
+// RolledBackPeriod is a time in which the memory usage of the busiest replica is attributed to a release that has since been rolled back.
+type RolledBackPeriod struct {
+	From, To time.Time
+	// OthersBytes is the highest ShortBytes or UsedBytes of the releases of that time that were not rolled back. Memory usage up to this
+	// amount still counts.
+	OthersBytes int64
+	// IsAlone says that no such release ran, so that the CPU usage is that of the rolled-back release too.
+	IsAlone bool
+}
+
+func (p RolledBackPeriod) contains(t time.Time) bool { return !t.Before(p.From) && t.Before(p.To) }
+
+func (p RolledBackPeriod) overlaps(slot *Slot) bool {
+	return slot.Start < p.To.Unix() && slot.Start+slotSeconds > p.From.Unix()
+}
+
+// abandonedPeriod is a RolledBackPeriod with the release to which its usage and its shortages are attributed.
 type abandonedPeriod struct {
+	RolledBackPeriod
 	*release
 
-	from, to time.Time
 	// capacityBefore is the memory capacity before the release. A shortage at less comes from a scale-down, and would hit any release.
 	capacityBefore int64
-	// othersNeed is the highest ShortBytes or UsedBytes of the releases of that time that were not rolled back.
-	othersNeed int64
 }
 
 // findAbandonedPeriods returns the times in which only abandoned releases ran. A time in which an abandoned release ran beside others
 // counts too, if that release is known to have been short. Each period lasts from one report to the next, so the last report begins none.
 func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPeriod) {
-	for i, report := range h.Releases[:max(0, len(h.Releases)-1)] {
+	last := len(h.Releases) - 1
+	for i, report := range h.Releases[:last] {
 		var blamed *release // among the abandoned releases of this report, the one that was short at the highest limit
 		areAllAbandoned := true
 		for _, reported := range report.Releases {
@@ -125,15 +142,16 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 			continue
 		}
 		before := h.changeAt(blamed.begin.Add(-resizeTime))
-		period := abandonedPeriod{release: blamed, from: report.Time, to: h.Releases[i+1].Time, capacityBefore: before.capacity(size.Memory)}
+		period := abandonedPeriod{release: blamed, capacityBefore: before.capacity(size.Memory)}
+		period.From, period.To, period.IsAlone = report.Time, h.Releases[i+1].Time, areAllAbandoned
 		if blamed.ShortBytes > 0 {
 			// It is known which release had which shortage. So the period can be widened, to cover pods that had just started or were
 			// terminating.
-			period.from, period.to = period.from.Add(-resizeTime), period.to.Add(resizeTime)
-			period.othersNeed = log.highestNeed(h.releasesBetween(period.from, period.to))
+			period.From, period.To = period.From.Add(-resizeTime), period.To.Add(resizeTime)
+			period.OthersBytes = log.highestNeed(h.releasesBetween(period.From, period.To), h.releasesBetween(blamed.begin, h.Releases[last].Time))
 		} else if i > 0 && slices.ContainsFunc(h.Releases[i-1].Releases, log.isNotAbandoned) {
 			// A kill in the first seconds may be that of a terminating pod of the previous release.
-			period.from = period.from.Add(terminationTime)
+			period.From = period.From.Add(terminationTime)
 		}
 		periods = append(periods, period)
 	}
@@ -150,12 +168,21 @@ func (h *History) releasesBetween(from, to time.Time) []RunningReleases {
 	return h.Releases[max(0, after(from)-1):after(to)]
 }
 
-// highestNeed returns the highest ShortBytes or UsedBytes among some releases. It leaves out those that have been abandoned.
-func (log releaseLog) highestNeed(among []RunningReleases) (highest int64) {
+// highestNeed returns the highest ShortBytes or UsedBytes among some releases. It leaves out those that have been abandoned. UsedBytes
+// counts only in the reports of usageIn, because what a release has used beside an earlier bad release may be long out of date.
+func (log releaseLog) highestNeed(among, usageIn []RunningReleases) (highest int64) {
+	counted := map[string]bool{}
 	for _, report := range among {
-		for _, reported := range report.Releases {
-			if r := log[reported.Name]; r.rolledBack.IsZero() {
-				highest = max(highest, r.ShortBytes, r.UsedBytes)
+		for _, r := range report.Releases {
+			if log.isNotAbandoned(r) {
+				counted[r.Name], highest = true, max(highest, log[r.Name].ShortBytes)
+			}
+		}
+	}
+	for _, report := range usageIn {
+		for _, r := range report.Releases {
+			if counted[r.Name] {
+				highest = max(highest, r.UsedBytes)
 			}
 		}
 	}
@@ -166,10 +193,9 @@ func (log releaseLog) highestNeed(among []RunningReleases) (highest int64) {
 // other releases needed as much, or if the capacity had been scaled down.
 func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 	for _, period := range f.abandonedPeriods {
-		isWithin := !at.Before(period.from) && at.Before(period.to)
-		isShared := capacity <= period.othersNeed || nearly(capacity, period.othersNeed)
+		isShared := capacity <= period.OthersBytes || nearly(capacity, period.OthersBytes)
 		isAfterScaleDown := capacity < period.capacityBefore && !nearly(capacity, period.capacityBefore)
-		if isWithin && !isShared && !isAfterScaleDown {
+		if period.contains(at) && !isShared && !isAfterScaleDown {
 			return period.release
 		}
 	}
@@ -188,12 +214,38 @@ func (f *facts) abandonedRaise(rc resourceChange) *release {
 	return f.abandonedAt(rc.change.Time, rc.from.Capacity())
 }
 
-// forgetAbandonedReleases takes the OOM kills, other shortages and peaks that only abandoned releases have caused out of the history.
+// WithoutRollbacks returns the history as decisions see it: without the OOM kills, other shortages and peaks of releases that have been
+// rolled back. Reports use it, so that they agree with the decision. It also returns when those releases ran, for a report that reads
+// older usage than the history has. The history itself is not changed.
+func (h *History) WithoutRollbacks() (*History, []RolledBackPeriod) {
+	f := facts{history: new(*h)}
+	f.dropAbandonedEvidence()
+	var periods []RolledBackPeriod
+	for _, period := range f.abandonedPeriods {
+		periods = append(periods, period.RolledBackPeriod)
+	}
+	return f.history, periods
+}
+
+// forgetAbandonedReleases takes what only abandoned releases have caused out of the history.
 //
-// It also has to undo the raises for those releases. For that it reuses the code for overrides, which are pins and minimums that a person
-// has set, and which are reverted when nothing asks for them any more. Although no person has made these raises, it marks them with
-// AuthorOverride. They then look like overrides that have ended, so the size from before the release comes back at once.
+// It also has to undo the raises of memory for those releases. For that it reuses the code for overrides, which are pins and minimums that
+// a person has set, and which are reverted when nothing asks for them any more. Although no person has made these raises, it marks them
+// with AuthorOverride. They then look like overrides that have ended, so the size from before the release comes back at once.
 func (f *facts) forgetAbandonedReleases() {
+	f.dropAbandonedEvidence()
+	if len(f.abandonedPeriods) == 0 {
+		return
+	}
+	for rc := range changesOf(f.history.Changes, size.Memory) {
+		if f.abandonedRaise(rc) != nil {
+			rc.change.authors[size.Memory] = AuthorOverride
+		}
+	}
+}
+
+// dropAbandonedEvidence finds the abandoned periods, and takes their OOM kills, other shortages and peaks out of the history.
+func (f *facts) dropAbandonedEvidence() {
 	h := f.history
 	if len(h.Releases) < 2 {
 		return
@@ -217,44 +269,96 @@ func (f *facts) forgetAbandonedReleases() {
 		// The kinds up to IncidentThrashing are those that a lack of memory can cause: crashes, evictions and thrashing.
 		return t.Kind <= IncidentThrashing && f.abandonedAt(t.Time, had.capacity(size.Memory)) != nil
 	})
-	for rc := range changesOf(h.Changes, size.Memory) {
-		if f.abandonedRaise(rc) != nil {
-			rc.change.authors[size.Memory] = AuthorOverride
-		}
-	}
-	f.cutAbandonedPeaks()
+	h.OlderUsage, h.Usage = slices.Clone(h.OlderUsage), slices.Clone(h.Usage)
+	f.cutAbandonedMemory()
+	f.cutAbandonedCPU()
 }
 
-// cutAbandonedPeaks lowers the memory usage in the abandoned periods to what the service has used at other times. It has to estimate,
+// cutAbandonedMemory lowers the memory usage in the abandoned periods to what the service has used at other times. It has to estimate,
 // because a slot (ten minutes of usage) records only the busiest replica, and does not tell what the other releases used meanwhile.
-func (f *facts) cutAbandonedPeaks() {
+func (f *facts) cutAbandonedMemory() {
 	h := f.history
-	h.OlderUsage, h.Usage = slices.Clone(h.OlderUsage), slices.Clone(h.Usage)
+	type abandonedSlot struct {
+		*Slot
+		period *abandonedPeriod
+	}
 	// Outside the periods, the highest value may be a wrong measurement. Such a value is ignored as long as it is the only one, but copying
-	// it into other slots would make it count. So the slots are lowered to the second highest value.
+	// it into other slots would make it count. So the slots are lowered to the second highest value at least.
 	var highest, secondHighest, cache int64
-	cut := map[*Slot]int64{} // the slots to lower, each with the least that it may be lowered to
+	var abandoned []abandonedSlot // oldest first
 	for _, slots := range [][]Slot{h.OlderUsage, h.Usage} {
 		for i := range slots {
 			slot := &slots[i]
-			overlaps := func(p abandonedPeriod) bool {
-				return slot.Start < p.to.Unix() && slot.Start+slotSeconds > p.from.Unix()
-			}
-			if j := slices.IndexFunc(f.abandonedPeriods, overlaps); j >= 0 {
-				cut[slot] = f.abandonedPeriods[j].othersNeed
+			if j := slices.IndexFunc(f.abandonedPeriods, func(p abandonedPeriod) bool { return p.overlaps(slot) }); j >= 0 {
+				abandoned = append(abandoned, abandonedSlot{slot, &f.abandonedPeriods[j]})
 			} else {
 				highest, secondHighest = max(highest, slot.MemoryBytes), max(secondHighest, min(highest, slot.MemoryBytes))
 				cache = max(cache, slot.CacheBytes)
 			}
 		}
 	}
-	for slot, least := range cut {
-		slot.MemoryBytes, slot.CacheBytes = min(slot.MemoryBytes, max(secondHighest, least)), min(slot.CacheBytes, cache)
+	for _, slot := range abandoned {
+		estimate := secondHighest
+		// A request may cover only the last day, and a weekly peak that is copied into that day would raise it. So where the usage is
+		// clearly that of the bad release, the same time of the day before is the better estimate.
+		isDistorted := slot.period.ShortBytes > 0 || slot.MemoryBytes > highest
+		if before := h.slotOfDayBefore(slot.Slot, size.Memory); before != nil && isDistorted {
+			estimate = min(estimate, before.MemoryBytes)
+		}
+		slot.MemoryBytes, slot.CacheBytes = min(slot.MemoryBytes, max(estimate, slot.period.OthersBytes)), min(slot.CacheBytes, cache)
 		// With no usage to estimate from, mark the slot's memory as unknown.
 		if slot.MemoryBytes == 0 {
 			slot.MemoryReplicas = 0
 		}
 	}
+}
+
+// cutAbandonedCPU forgets the CPU of a release that has used more than the service ever did at other times, as in a busy loop. Such slots
+// get the usage of the day before, and their shortages of CPU are dropped. Usage beside a release that still counts stays, because nothing
+// tells which of the two had it.
+func (f *facts) cutAbandonedCPU() {
+	h := f.history
+	var highest Slot // of the slots outside the periods
+	var abandoned []*Slot
+	var others time.Duration // how much usage those other slots cover
+	for i := range h.Usage {
+		slot := &h.Usage[i]
+		if slices.ContainsFunc(f.abandonedPeriods, func(p abandonedPeriod) bool { return p.IsAlone && p.overlaps(slot) }) {
+			abandoned = append(abandoned, slot)
+		} else if slot.CPUReplicas > 0 {
+			highest.CPUMillis, highest.CPUTotalMillis = max(highest.CPUMillis, slot.CPUMillis), max(highest.CPUTotalMillis, slot.CPUTotalMillis)
+			highest.CPUPeakMillis = max(highest.CPUPeakMillis, slot.cpuPeak())
+			others += SlotLength
+		}
+	}
+	if others < day {
+		return // The other slots may all be from a quiet night, and do not show what is usual.
+	}
+	isCut := map[int64]bool{} // by the start of the slot
+	for _, slot := range abandoned {
+		isUnusual := slot.CPUMillis > highest.CPUMillis || slot.CPUTotalMillis > highest.CPUTotalMillis || slot.cpuPeak() > highest.CPUPeakMillis
+		if !isUnusual {
+			continue
+		}
+		usual := cmp.Or(h.slotOfDayBefore(slot, size.CPU), &highest)
+		slot.CPUMillis, slot.CPUTotalMillis = min(slot.CPUMillis, usual.CPUMillis), min(slot.CPUTotalMillis, usual.CPUTotalMillis)
+		slot.CPUPeakMillis, slot.ThrottledSeconds = min(slot.CPUPeakMillis, usual.cpuPeak()), min(slot.ThrottledSeconds, usual.ThrottledSeconds)
+		isCut[slot.Start] = true
+	}
+	drop(&h.Incidents, func(t Incident) bool {
+		// The last slot of a period also has minutes after the rollback, and a shortage in those counts.
+		isInPeriod := slices.ContainsFunc(f.abandonedPeriods, func(p abandonedPeriod) bool { return p.IsAlone && p.contains(t.Time) })
+		return t.Kind.IsCPU() && isInPeriod && isCut[t.Time.Truncate(SlotLength).Unix()]
+	})
+}
+
+// slotOfDayBefore returns the slot that began 24 hours before another, or nil if the usage of a resource is unknown for that time.
+func (h *History) slotOfDayBefore(slot *Slot, r size.Resource) *Slot {
+	start := slot.Start - int64(day/time.Second)
+	if later := slotsFrom(h.Usage, start); len(later) > 0 && later[0].Start == start && later[0].replicas(r) > 0 {
+		return &later[0]
+	}
+	return nil
 }
 
 // rolledBack adds a remark, for a day after a rollback, that the shortages of the abandoned release no longer count. The remark is left out

@@ -212,3 +212,94 @@ func TestBadReleaseThatComesAgainIsRaisedForItsKills(t *testing.T) {
 	require.NotContains(t, reasons(d), "have ended")
 	require.NotEqual(t, "PLAN_ENDED", d.Adjustment(size.Memory).Cause)
 }
+
+// newFollowingService uses 400Mi, and has a request that follows the usage of the last day under a limit of 2Gi.
+func newFollowingService() *container {
+	c := newBurstableDatabase(2048, 400, 0)
+	c.Current.MemoryBytes, c.Changes[0].Size.MemoryBytes = 432*mib, 432*mib
+	c.Pods.Stateful, c.HasInPlaceAgent, c.Releases = false, true, newWebService().Releases
+	return c
+}
+
+// leakBesideFirstRelease has a canary fill its limit and be killed, while the release "a" uses some memory. It ends with the rollback.
+func (c *container) leakBesideFirstRelease(canary string, usedBytes int64) {
+	c.wait(time.Second)
+	c.Releases = append(c.Releases, recommender.RunningReleases{Time: c.Now, Releases: labelname.ParseReleases("a," + canary)})
+	c.idle(30 * time.Minute)
+	c.Usage[len(c.Usage)-1].MemoryBytes = c.capacity()
+	c.kill()
+	c.run("a", canary+"!")
+	c.Releases[len(c.Releases)-1].Releases[0].UsedBytes = usedBytes
+	c.run("a")
+}
+
+func TestRollbackLeavesTheRequestThatFollowsTheUsage(t *testing.T) {
+	for name, before := range map[string]func(*container){
+		"steady usage": func(*container) {},
+		"a weekly peak": func(c *container) {
+			c.Usage[300].MemoryBytes, c.Usage[301].MemoryBytes = 1200*mib, 1200*mib
+		},
+		"an earlier rollback under more load": func(c *container) {
+			c.leakBesideFirstRelease("earlier", 900*mib)
+			c.wait(20 * time.Minute)
+			c.use(400 * mib)
+			c.idle(2 * day)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newFollowingService()
+			before(c)
+			want := c.decide()
+			require.Equal(t, 432*mib, want.Target.MemoryBytes, reasons(want))
+
+			c.leakBesideFirstRelease("b", 400*mib)
+			d := c.decide()
+			require.Equal(t, want.Target.MemoryBytes, d.Target.MemoryBytes, reasons(d))
+			require.Equal(t, want.ManifestMemoryBytes, d.ManifestMemoryBytes)
+		})
+	}
+}
+
+func TestRollbackForgetsTheCPUThatOnlyTheAbandonedReleaseBurned(t *testing.T) {
+	for name, test := range map[string]struct {
+		running      []string
+		historyHours int
+		isForgotten  bool
+	}{
+		"it ran alone":                   {[]string{"b"}, 150, true},
+		"it ran beside the earlier one":  {[]string{"a", "b!"}, 150, false},
+		"the usual CPU usage is unknown": {[]string{"b"}, 12, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newFollowingService()
+			c.Usage = c.Since(c.Now.Add(-time.Duration(test.historyHours) * time.Hour))
+			want := c.decide().Recommended.CPUMillis
+			c.run(test.running...)
+			c.wait(slot)
+			c.use(400 * mib)
+			burning := &c.Usage[len(c.Usage)-1]
+			burning.CPUMillis, burning.CPUPeakMillis, burning.CPUTotalMillis, burning.CPUReplicas = 2000, 2000, 6000, 3
+			c.addIncident(recommender.IncidentStarved, "web-1", 0)
+			c.idle(20 * time.Hour)
+			require.Greater(t, c.decide().Recommended.CPUMillis, want)
+
+			c.run("a")
+			d := c.decide()
+			require.Equal(t, test.isForgotten, d.Recommended.CPUMillis == want, reasons(d))
+			counted, _ := c.WithoutRollbacks()
+			require.Equal(t, test.isForgotten, len(counted.Incidents) == 0)
+		})
+	}
+}
+
+func TestHistoryForReportsHasNoKillOrPeakOfARolledBackRelease(t *testing.T) {
+	c := newFollowingService()
+	c.leakBesideFirstRelease("b", 410*mib)
+	counted, periods := c.WithoutRollbacks()
+	require.Empty(t, counted.Signals)
+	require.Equal(t, 410*mib, counted.MemoryPeak(c.Now.Add(-day)))
+	require.Equal(t, 410*mib, periods[0].OthersBytes)
+
+	require.Len(t, c.Signals, 1, "the original is unchanged")
+	require.Equal(t, 2*gib, c.MemoryPeak(c.Now.Add(-day)))
+}

@@ -67,9 +67,8 @@ docs: engine ## Generate the reference pages: flags, policy fields, metrics and 
 	@$(MAKE) --no-print-directory test-docs ARGS="-run 'Monitoring|Alerts'"
 
 .PHONY: bench-quality
-bench-quality: ## Compare our profiles with VPA's defaults on the recorded usage in TRACES.
-	@test -n "$(TRACES)" || { echo "name the recordings with TRACES=DIR: docs/reference/evidence.md says where to get them" >&2; exit 2; }
-	@cd bench && go run ./quality --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/quality.json"
+bench-quality: ## Compare our profiles with VPA on the recorded usage in TRACES. ARGS="--quick --recordings google2011-month" plays less.
+	@cd bench && go run ./quality --traces "$(abspath $(TRACES))" --out "$(CURDIR)/build/bench/quality.json" $(ARGS)
 
 .PHONY: bench-elastic
 bench-elastic: ## Play the CPU demand in TRACES under a limit, against our rules and others. ARGS="--jitter 1" throttles at low usage.

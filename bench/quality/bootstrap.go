@@ -18,8 +18,11 @@ func (i interval) includesZero() bool { return i[0] <= 0 && i[1] >= 0 }
 // replacement, the same ones for both, and always with the same seed.
 func differences(r, other *row) map[string]interval {
 	found := map[string]interval{}
+	if len(r.All) == 0 {
+		return found
+	}
 	for _, m := range measures {
-		if m.ofService == nil || m.of(r) == nil || len(r.All) == 0 {
+		if m.ofService == nil || m.of(r) == nil || m.of(other) == nil {
 			continue
 		}
 		random, drawn := rand.New(rand.NewPCG(1, 1)), make([]float64, resamples)

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"slices"
+
 	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
@@ -11,8 +13,26 @@ type row struct {
 	Name        string     `json:"name"` // tells apart the settings of VPA
 	Ours        bool       `json:"ours"`
 	DominatedBy *dominance `json:"dominated_by,omitempty"`
-	// Differences has, for our profiles, how much more they have than VPA's defaults and than VPA in place, by measure.
+	// Differences has, for our profiles, how much more they have than each of the peers, by its kind and by measure.
 	Differences map[string]map[string]interval `json:"differences,omitempty"`
+}
+
+// rowOf returns the first row of a kind. For VPA, that has its defaults.
+func rowOf(rows []*row, kind string) *row {
+	if i := slices.IndexFunc(rows, func(r *row) bool { return r.Recommender == kind }); i >= 0 {
+		return rows[i]
+	}
+	return nil
+}
+
+// peers returns the settings of VPA that our profiles are measured against, as far as they were played.
+func peers(rows []*row) (found []*row) {
+	for _, kind := range []string{vpaKind, inPlaceKind, equalTimeKind} {
+		if r := rowOf(rows, kind); r != nil {
+			found = append(found, r)
+		}
+	}
+	return found
 }
 
 // dominance says which contenders of the other side are at least as good in all numbers that count, and better in one.
@@ -24,14 +44,16 @@ type dominance struct {
 	All        []string `json:"all"` // both resources and how often sizes change
 }
 
-// compare fills in by which of our profiles each of the others is dominated, and the reverse. The first two rows are VPA's
-// defaults and VPA in place.
+// compare fills in by which of our profiles each of the others is dominated, and the reverse, and how our profiles differ from the peers.
 func compare(rows []*row) {
 	for _, r := range rows {
 		d := &dominance{CPU: []string{}, Memory: []string{}, CPUCalm: []string{}, MemoryCalm: []string{}, All: []string{}}
 		r.DominatedBy = d
 		if r.Ours {
-			r.Differences = map[string]map[string]interval{vpaKind: differences(r, rows[0]), inPlaceKind: differences(r, rows[1])}
+			r.Differences = map[string]map[string]interval{}
+			for _, peer := range peers(rows) {
+				r.Differences[peer.Recommender] = differences(r, peer)
+			}
 		}
 		for _, rival := range rows {
 			if rival.Ours == r.Ours {

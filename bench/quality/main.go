@@ -9,7 +9,6 @@ import (
 	"context"
 	"encoding/json"
 	"flag"
-	"fmt"
 	"io"
 	"log"
 	"os"
@@ -27,83 +26,102 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
+type options struct {
+	traces, out string
+	recordings  []string // empty for all
+	quick       bool
+}
+
 func main() {
-	traces := flag.String("traces", "", "folder of recorded usage (required)")
-	out := flag.String("out", "", "file for the results, as JSON")
+	var o options
+	flag.StringVar(&o.traces, "traces", "", "folder of recorded usage")
+	flag.StringVar(&o.out, "out", "", "file for the results, as JSON")
+	flag.Func("recordings", "play only these, such as google2011-month,bursts-2-in-10,bursts-8-in-60", func(names string) error {
+		o.recordings = strings.Split(names, ",")
+		return nil
+	})
+	flag.BoolVar(&o.quick, "quick", false, "play only VPA's defaults and the profile balanced")
 	flag.Parse()
 	log.SetFlags(0)
-	if *traces == "" {
-		log.Fatal("name the recordings with --traces DIR: docs/reference/evidence.md says where to get them")
-	}
 	debug.SetGCPercent(400) // almost nothing outlives a decision, and there are millions
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := run(ctx, os.Stdout, *traces, *out); err != nil {
+	if err := run(ctx, os.Stdout, o); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, stdout io.Writer, traces, out string) error {
-	paths, err := filepath.Glob(filepath.Join(traces, "*.csv.gz"))
+func run(ctx context.Context, stdout io.Writer, o options) error {
+	recordings, err := findRecordings(o.traces, o.recordings)
 	if err != nil {
 		return err
 	}
-	if len(paths) == 0 {
-		return fmt.Errorf("%s has no recordings (NAME.csv.gz): docs/reference/evidence.md says where to get them, and TRACES=DIR where they are", traces)
+	play := playAll
+	if o.quick {
+		play = playDefaults
 	}
-	var recordings [][]*row
-	for _, path := range paths {
-		played, err := play(ctx, path, contenders())
+	var results [][]*row
+	printProfilesHeader(stdout)
+	for _, r := range recordings {
+		rows, err := play(ctx, r)
 		if err != nil {
 			return err
 		}
-		printProfiles(stdout, played)
-		printDifferences(stdout, played)
-		recordings = append(recordings, played)
+		compare(rows)
+		printProfiles(stdout, rows)
+		results = append(results, rows)
 	}
-	for _, played := range recordings {
-		printOthers(stdout, played)
+	printRatios(stdout, results)
+	if !o.quick {
+		for _, rows := range results {
+			printDifferences(stdout, rows)
+			printOthers(stdout, rows)
+		}
 	}
-	if out == "" {
+	if o.out == "" {
 		return nil
 	}
-	return write(out, slices.Concat(recordings...))
+	return write(o.out, slices.Concat(results...))
 }
 
-// play replays a recording with all contenders, and then with VPA in place, whose row is the second.
-func play(ctx context.Context, path string, all []contender) ([]*row, error) {
-	name := strings.TrimSuffix(path, ".csv.gz")
-	services := map[string]backtest.Service{}
-	if list := name + ".services.csv"; exists(list) {
-		var err error
-		if services, err = backtest.Services(list); err != nil {
+// playDefaults replays a recording with VPA's defaults and with ours.
+func playDefaults(ctx context.Context, r recording) ([]*row, error) {
+	return replay(ctx, r, contenders()[:2]...)
+}
+
+// playAll replays a recording with all contenders. The rows of VPA in place depend on the results of balanced, and follow the first row.
+func playAll(ctx context.Context, r recording) ([]*row, error) {
+	rows, err := replay(ctx, r, contenders()...)
+	if err != nil {
+		return nil, err
+	}
+	ours := rowOf(rows, balanced)
+	ratio := sameRoom(rows[0], ours)
+	inPlace, err := replay(ctx, r, contender{vpa.InPlace(vpa.Percentile, vpa.Margin, ratio), inPlaceKind, false})
+	if err != nil {
+		return nil, err
+	}
+	if ours.MemoryShortMinutes != nil {
+		equal, err := playEqualTime(ctx, r, ratio, *ours.MemoryShortMinutes)
+		if err != nil {
 			return nil, err
 		}
+		inPlace = append(inPlace, equal)
 	}
-	replay := func(all ...contender) (rows []*row, err error) {
-		players := make([]backtest.Contender, len(all))
-		for i, c := range all {
-			players[i] = c.Contender
-		}
-		results, err := backtest.Run(ctx, filepath.Base(name), backtest.Recording(path, services), players, nil)
-		for i, result := range results {
-			result.Recommender, result.Worst = all[i].kind, nil
-			rows = append(rows, &row{Result: result, Name: all[i].Name, Ours: all[i].ours})
-		}
-		return rows, err
+	return slices.Insert(rows, 1, inPlace...), nil
+}
+
+func replay(ctx context.Context, r recording, all ...contender) (rows []*row, err error) {
+	players := make([]backtest.Contender, len(all))
+	for i, c := range all {
+		players[i] = c.Contender
 	}
-	rows, err := replay(all...)
-	if err != nil {
-		return nil, err
+	results, err := backtest.Run(ctx, r.name, r.source, players, nil)
+	for i, result := range results {
+		result.Recommender, result.Worst = all[i].kind, nil
+		rows = append(rows, &row{Result: result, Name: all[i].Name, Ours: all[i].ours})
 	}
-	ours := rows[slices.IndexFunc(rows, func(r *row) bool { return r.Name == balanced })]
-	inPlace, err := replay(contender{vpa.InPlace(sameRoom(rows[0], ours)), inPlaceKind, false})
-	if err != nil {
-		return nil, err
-	}
-	rows = slices.Insert(rows, 1, inPlace...)
-	compare(rows)
-	return rows, nil
+	return rows, err
 }
 
 // sameRoom returns the ratio of memory limit to request at which the limits of one contender would be as idle as those of another.
@@ -114,9 +132,42 @@ func sameRoom(r, other *row) float64 {
 	return max(1, (1-*r.MemorySlack)/(1-*other.MemoryLimitSlack))
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
+// playEqualTime returns the row of VPA in place with the most careful setting at which usage is above the memory request for at least so
+// many minutes a day. Any contender leaves less memory idle if it accepts more of those minutes, so only equal minutes compare fairly.
+//
+// The ratio of limit to request is that for VPA's default margin. It grows as the margin shrinks, so that the limits stay the same.
+func playEqualTime(ctx context.Context, r recording, ratio, minutes float64) (*row, error) {
+	settings := inPlaceSettings(ratio)
+	var found *row
+	// This is a binary search. If no setting is above the request for long enough, it ends with the boldest.
+	for low, high := 0, len(settings)-1; low <= high; {
+		middle := (low + high) / 2
+		rows, err := replay(ctx, r, contender{settings[middle], equalTimeKind, false})
+		if err != nil {
+			return nil, err
+		}
+		if *rows[0].MemoryShortMinutes >= minutes || middle == len(settings)-1 {
+			found, high = rows[0], middle-1
+		} else {
+			low = middle + 1
+		}
+	}
+	// The setting was chosen for memory alone, so its CPU says nothing about VPA.
+	found.CPUSlack, found.CPUShortMinutes = nil, nil
+	return found, nil
+}
+
+// inPlaceSettings returns VPA in place with ever smaller requests. The margin falls from 50 % to none. VPA takes a negative margin for
+// none, so the percentile falls after that, down to that of its lower bound.
+func inPlaceSettings(ratio float64) (all []backtest.Contender) {
+	for percent := 150; percent > 100; percent-- {
+		margin := float64(percent) / 100
+		all = append(all, vpa.InPlace(vpa.Percentile, margin, max(1, ratio*vpa.Margin/margin)))
+	}
+	for percent := 90; percent >= 50; percent-- {
+		all = append(all, vpa.InPlace(float64(percent)/100, 1, ratio*vpa.Margin))
+	}
+	return all
 }
 
 func write(path string, rows []*row) error {
@@ -131,9 +182,10 @@ func write(path string, rows []*row) error {
 }
 
 const (
-	vpaKind     = "vpa"
-	inPlaceKind = vpa.InPlaceName
-	balanced    = "balanced"
+	vpaKind       = "vpa"
+	inPlaceKind   = "vpa-in-place"
+	equalTimeKind = "vpa-equal-time"
+	balanced      = "balanced"
 	// firstLimitRatio is how many times its first memory request a service has as its limit, unless its pod is Guaranteed.
 	firstLimitRatio = 1.5
 )
@@ -146,7 +198,7 @@ type contender struct {
 	ours bool
 }
 
-// contenders returns VPA with its defaults, our profiles, and then all others.
+// contenders returns VPA with its defaults, our default, our other profiles, and then all others.
 func contenders() []contender {
 	all := []contender{{vpa.Contender(vpa.Percentile, vpa.Margin), vpaKind, false}}
 	add := func(name, profile string, shape func(*backtest.Contender)) {
@@ -157,8 +209,8 @@ func contenders() []contender {
 	burstable := func(c *backtest.Contender) { c.MemoryLimitRatio = firstLimitRatio }
 	likeVPA := func(*backtest.Contender) {} // The memory limit is the request, and demand above the CPU request counts as short.
 	add(balanced, balanced, burstable)
-	add("balanced, like VPA", balanced, likeVPA)
 	add("balanced, guaranteed", balanced, func(c *backtest.Contender) { c.Guaranteed = true })
+	add("balanced, like VPA", balanced, likeVPA)
 	add("live", "live", burstable) // The profile burstable sizes such a pod alike.
 	add("lean", "lean", burstable)
 	add("stable", "stable", likeVPA)

@@ -6,10 +6,15 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/tidemark-project/tidemark/bench/internal/vpa"
+	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/backtest"
 )
 
 func TestIntervalIncludesZeroUnlessMostServicesAgree(t *testing.T) {
@@ -47,13 +52,76 @@ func TestDominance(t *testing.T) {
 	loser := numbers("loser", true, 0.5, 5, 0.3, 1, 3)
 	compare([]*row{other, loser})
 	require.Equal(t, []string{"other"}, loser.DominatedBy.All)
+}
+
+func TestTableMarksWhatIsWorseThanVPAOrTheSame(t *testing.T) {
+	with := func(kind string, cpuSlack, memorySlack, resizes float64) *row {
+		r := &row{Name: kind, Ours: kind != vpaKind}
+		r.Source, r.Recommender, r.CPUSlack, r.MemorySlack, r.Resizes = "jobs", kind, &cpuSlack, &memorySlack, resizes
+		r.All = []service{{Days: 1, CPUSlack: &cpuSlack, MemorySlack: &memorySlack, Resizes: resizes}}
+		return r
+	}
+	rows := []*row{with(vpaKind, 0.4, 0.3, 1), with("balanced, guaranteed", 0.5, 0.2, 1)}
+	compare(rows)
 	var out bytes.Buffer
-	printProfiles(&out, []*row{other, other, b, loser})
-	require.Regexp(t, `(?s)VPA's defaults +40.0%.*\nb .*nothing\nloser .*idle CPU, resizes\n`, out.String())
+	printProfiles(&out, rows)
+	require.Equal(t, "| `jobs` | VPA | 40.0 % | 30.0 % | | | 1.00 | | |\n| | `balanced`, guaranteed | **50.0 %** | 20.0 % | | | *1.00* | | |\n", out.String())
 }
 
 func TestFailsWithoutRecordings(t *testing.T) {
-	require.ErrorContains(t, run(t.Context(), io.Discard, t.TempDir(), ""), "docs/reference/evidence.md")
+	require.ErrorContains(t, run(t.Context(), io.Discard, options{traces: t.TempDir()}), "docs/reference/evidence.md")
+	require.ErrorContains(t, run(t.Context(), io.Discard, options{recordings: []string{"jobs"}}), `no recording "jobs", only bursts-2-in-10, bursts-8-in-60`)
+}
+
+func TestQuickRunPlaysOnlyTheDefaults(t *testing.T) {
+	var out bytes.Buffer
+	require.NoError(t, run(t.Context(), &out, options{recordings: []string{"bursts-2-in-10"}, quick: true}))
+	require.Regexp(t, "^.*\n.*\n\\| `bursts-2-in-10` \\| VPA .*\n\\| \\| `balanced` .*\n\n.*÷ VPA.*\n.*\n.*bursts-2-in-10.*\n$", out.String())
+}
+
+func TestBurstsFallIntoOneSlotOrTwo(t *testing.T) {
+	for _, c := range []struct {
+		minutes, period int64
+		slots           []int // of each service, how many have a burst in its second hour
+	}{{2, 10, []int{6, 6, 6, 6}}, {8, 60, []int{1, 2, 2, 2}}} {
+		var slots []int
+		for s := range bursts(c.minutes, c.period).source {
+			var used float64
+			for _, sample := range s.Samples[60:120] {
+				used += sample.CPUMillis
+			}
+			require.InDelta(t, 60*300+700*c.minutes*60/c.period, used, 0)
+			slots = append(slots, len(slices.DeleteFunc(s.Usage()[6:12], func(slot recommender.Slot) bool { return slot.CPUPeakMillis < 1000 })))
+		}
+		require.Equal(t, c.slots, slots)
+	}
+}
+
+func TestVPAAtEqualTimeIsTheMostCarefulThatIsAboveItsRequestForAsLong(t *testing.T) {
+	s := &backtest.Service{Name: "a"}
+	for i := range int64(8 * 288) { // Memory rises in each day, to a peak that differs from day to day.
+		peak := []float64{4e9, 3.6e9, 4.4e9, 3.4e9, 4.8e9, 3.8e9, 5.4e9, 5.2e9}[i/288]
+		s.Samples = append(s.Samples, backtest.Sample{
+			Time: 300 * (i + 1), Seconds: 300, CPUMillis: 1000, CPUKnown: true, MemoryBytes: peak * (0.5 + float64(i%288)/576), MemoryKnown: true,
+		})
+	}
+	r := recording{"ramps", func(yield func(*backtest.Service, error) bool) { yield(s, nil) }}
+	const ratio = 2
+	settings := inPlaceSettings(ratio)
+	for _, minutes := range []float64{5, 60, 130} {
+		equal, err := playEqualTime(t.Context(), r, ratio, minutes)
+		require.NoError(t, err)
+		require.GreaterOrEqual(t, *equal.MemoryShortMinutes, minutes)
+		require.InDelta(t, ratio*vpa.Margin, equal.Params["margin"].(float64)*equal.Params["memory_limit_ratio"].(float64), 1e-9, "the limit stays")
+
+		chosen := slices.IndexFunc(settings, func(c backtest.Contender) bool { return c.Name == equal.Name })
+		moreCareful, err := replay(t.Context(), r, contender{Contender: settings[chosen-1]})
+		require.NoError(t, err)
+		require.Less(t, *moreCareful[0].MemoryShortMinutes, minutes)
+	}
+	boldest, err := playEqualTime(t.Context(), r, ratio, 2000)
+	require.NoError(t, err)
+	require.Equal(t, "vpa p50 x1.00 in place", boldest.Name, "no setting is above its request for more than a day in a day")
 }
 
 // A recording without memory is compared by CPU alone.
@@ -67,10 +135,12 @@ func TestSmallRecording(t *testing.T) {
 		}
 		fmt.Fprintf(&usage, "a,%d,%g,\n", 300*(i+1), cores)
 	}
-	path := filepath.Join(t.TempDir(), "small.csv.gz")
-	require.NoError(t, os.WriteFile(path, []byte(usage.String()), 0o600))
+	folder := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(folder, "small.csv.gz"), []byte(usage.String()), 0o600))
+	recordings, err := findRecordings(folder, nil)
+	require.NoError(t, err)
 
-	rows, err := play(t.Context(), path, contenders())
+	rows, err := playAll(t.Context(), recordings[0])
 
 	require.NoError(t, err)
 	kinds := map[string]int{}

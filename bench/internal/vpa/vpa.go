@@ -15,9 +15,6 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// InPlaceName is the name of the contender that InPlace returns.
-const InPlaceName = "vpa-in-place"
-
 // The defaults of the Vertical Pod Autoscaler's recommender and updater.
 const (
 	Percentile      = 0.90
@@ -40,10 +37,11 @@ func Contender(percentile, margin float64) backtest.Contender {
 	return contenderOf(percentile, margin, pod{})
 }
 
-// InPlace is the Vertical Pod Autoscaler with its defaults and in-place updates. Its memory limit is so many times its request.
-func InPlace(ratio float64) backtest.Contender {
-	c := contenderOf(Percentile, Margin, pod{inPlace: true})
-	c.Name, c.MemoryLimitRatio, c.Params["memory_limit_ratio"] = InPlaceName, ratio, ratio
+// InPlace is like Contender, but with in-place updates. Its memory limit is ratio times its request.
+func InPlace(percentile, margin, ratio float64) backtest.Contender {
+	c := contenderOf(percentile, margin, pod{inPlace: true})
+	c.Name += " in place"
+	c.MemoryLimitRatio, c.Params["memory_limit_ratio"] = ratio, ratio
 	return c
 }
 

@@ -8,14 +8,25 @@ import (
 	"github.com/tidemark-project/tidemark/recommender"
 )
 
-// forOwnersEdits returns the pools of a copy of a workload, whose HPA and containers its owner may change.
-func forOwnersEdits(w *workload) []*workload {
+// hpaEdits is what an owner has made of a workload's HPA, by the minute of the edit.
+type hpaEdits map[int]*hpa
+
+// editable returns a copy of a workload, whose HPA and containers its owner may change.
+func editable(w *workload) *workload {
 	edited := new(*w)
 	edited.containers = slices.Clone(w.containers)
 	if w.hpa != nil {
-		edited.hpa = &hpa{w.hpa.minReplicas, w.hpa.maxReplicas, slices.Clone(w.hpa.metrics)}
+		edited.hpa = w.hpa.clone()
 	}
-	return pools(edited)
+	return edited
+}
+
+// newTidemark returns a Tidemark whose owner follows its advice. The HPAs that result are added to the edits, so that the owner of a
+// VPA can make the same ones.
+func (e hpaEdits) newTidemark(w *workload) sizer {
+	t := newTidemark(w).(*tidemark)
+	t.edits = e
+	return t
 }
 
 // follow makes the edits that are advised for a container, as its owner would.
@@ -34,6 +45,9 @@ func (t *tidemark) follow(all []recommender.OwnerAdvice, p *play, container int)
 			m := p.hpa.onCPU()
 			m.percent, m.value = 0, advice.Advised
 		}
+	}
+	if p.hpa != nil {
+		t.edits[p.minute] = p.hpa.clone()
 	}
 }
 

@@ -2,7 +2,6 @@ package main
 
 import (
 	"math"
-	"slices"
 	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
@@ -29,21 +28,27 @@ const (
 // sizeCarefully returns the workload with careful requests, and a DaemonSet with its own for each node.
 func sizeCarefully(w *workload) (parts []*workload) {
 	for _, part := range w.splitBy(func(p pod) string { return strconv.FormatUint(p.id, 10) }) {
-		seen := make(peaks, len(part.containers))
-		part.playWith(seen, make([]tally, len(seen)))
-		careful := *part
-		careful.containers = slices.Clone(part.containers)
-		for i := range careful.containers {
+		careful := editable(part)
+		for i, seen := range part.playForPeaks() {
 			c := &careful.containers[i]
-			c.CPURequest, c.MemoryRequest = roundUp(cpuHeadroom*usualPeak(seen[i].cpu), cpuStep), part.carefulMemory(c, seen[i].memory)
+			c.CPURequest, c.MemoryRequest = carefulCPU(seen.cpu), part.carefulMemory(c, seen.memory)
 		}
-		if part.hpa.target(corev1.ResourceCPU, part.containers[0].name) > 0 {
+		isTuned := part.hpa.target(corev1.ResourceCPU, part.containers[0].name) > 0
+		if isTuned {
 			careful.tuneHPA(part)
 		}
-		parts = append(parts, &careful)
+		// The HPA may now run fewer replicas, each of which uses more CPU. A sidecar that was sized for the old number would starve.
+		for i, seen := range careful.playForPeaks() {
+			if i > 0 || !isTuned {
+				careful.containers[i].CPURequest = carefulCPU(seen.cpu)
+			}
+		}
+		parts = append(parts, careful)
 	}
 	return parts
 }
+
+func carefulCPU(minutes []float64) int64 { return roundUp(cpuHeadroom*usualPeak(minutes), cpuStep) }
 
 func roundUp(amount float64, step int64) int64 { return step * int64(math.Ceil(amount/float64(step))) }
 
@@ -51,6 +56,12 @@ func roundUp(amount float64, step int64) int64 { return step * int64(math.Ceil(a
 type peaks []struct {
 	cpu    []float64 // by minute
 	memory float64
+}
+
+func (w *workload) playForPeaks() peaks {
+	seen := make(peaks, len(w.containers))
+	w.playWith(seen, make([]tally, len(seen)))
+	return seen
 }
 
 func (peaks) resize(*play) {}
@@ -98,7 +109,7 @@ func (w *workload) tuneHPA(untouched *workload) {
 		}
 	}
 	bestHPA, best, lowest := own, untouched.containers[0].Resources, math.Inf(1)
-	for _, w.hpa = range own.withBolderChoices() {
+	for _, w.hpa = range []*hpa{own, own.withCarefulTarget(), own.withCarefulTarget().withCarefulMinimum()} {
 		for _, main.MemoryRequest = range memories {
 			for main.CPURequest = leastRequest; main.CPURequest <= mostCPU; main.CPURequest += searchStep {
 				if r := w.replayHPA(); leavesRoom(r) && r.cost < lowest {
@@ -110,15 +121,20 @@ func (w *workload) tuneHPA(untouched *workload) {
 	w.hpa, main.Resources = bestHPA, best
 }
 
-// withBolderChoices returns the HPA as it is, with the careful target, and with the careful minimum too.
-func (h *hpa) withBolderChoices() []*hpa {
-	bolder := slices.Clone(h.metrics)
-	for i, m := range bolder {
+func (h *hpa) withCarefulTarget() *hpa {
+	edited := h.clone()
+	for i, m := range edited.metrics {
 		if m.resource == corev1.ResourceCPU {
-			bolder[i].percent = max(m.percent, carefulTarget)
+			edited.metrics[i].percent = max(m.percent, carefulTarget)
 		}
 	}
-	return []*hpa{h, {h.minReplicas, h.maxReplicas, bolder}, {min(h.minReplicas, carefulReplicas), h.maxReplicas, bolder}}
+	return edited
+}
+
+func (h *hpa) withCarefulMinimum() *hpa {
+	edited := h.clone()
+	edited.minReplicas = min(h.minReplicas, carefulReplicas)
+	return edited
 }
 
 // replay is what an HPA does in the last week.

@@ -23,6 +23,8 @@ type hpa struct {
 	metrics                  []metric
 }
 
+func (h *hpa) clone() *hpa { return &hpa{h.minReplicas, h.maxReplicas, slices.Clone(h.metrics)} }
+
 // metric is the utilization of a resource, or else an external metric of KEDA, which is the work in a queue.
 type metric struct {
 	resource  corev1.ResourceName

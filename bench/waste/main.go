@@ -9,11 +9,14 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"io"
 	"log"
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
+	"strings"
 )
 
 type options struct {
@@ -21,6 +24,7 @@ type options struct {
 	traces, out string
 	scan        string
 	containers  bool
+	workloads   []string // empty for all
 }
 
 func main() {
@@ -30,6 +34,10 @@ func main() {
 	flag.StringVar(&o.traces, "traces", "", "folder of recorded usage; without it, demand is drawn")
 	flag.StringVar(&o.out, "out", "", "file for the results, as JSON")
 	flag.BoolVar(&o.containers, "containers", false, "print a row for each container too")
+	flag.Func("workloads", "play only these of each fleet, such as images,consumer", func(names string) error {
+		o.workloads = strings.Split(names, ",")
+		return nil
+	})
 	flag.StringVar(&o.scan, "scan", "", "in place of the comparison, print the report of a scan of the first fleet: table or html")
 	flag.Parse()
 	log.SetFlags(0)
@@ -52,7 +60,11 @@ func run(stdout io.Writer, o options) error {
 	}
 	var containers []*row
 	for i := range o.seeds {
-		for _, w := range drawFleet(o.seed+i, recorded) {
+		fleet, err := choose(drawFleet(o.seed+i, recorded), o.workloads)
+		if err != nil {
+			return err
+		}
+		for _, w := range fleet {
 			containers = append(containers, compare(w)...)
 		}
 	}
@@ -72,4 +84,21 @@ func run(stdout io.Writer, o options) error {
 		return err
 	}
 	return os.WriteFile(o.out, append(content, '\n'), 0o644)
+}
+
+// choose returns the workloads that have one of the names, or all if there are no names.
+func choose(fleet []*workload, names []string) ([]*workload, error) {
+	if len(names) == 0 {
+		return fleet, nil
+	}
+	var known []string
+	for _, w := range fleet {
+		known = append(known, w.name)
+	}
+	for _, name := range names {
+		if !slices.Contains(known, name) {
+			return nil, fmt.Errorf("--workloads: a fleet has no %q, only %s", name, strings.Join(known, ", "))
+		}
+	}
+	return slices.DeleteFunc(fleet, func(w *workload) bool { return !slices.Contains(names, w.name) }), nil
 }

@@ -58,10 +58,25 @@ type playedContainer struct {
 type tally struct {
 	pods, requests, used float64 // means of the last week; the last two are prices
 
-	// By minute since the installation, whether that has happened to any replica:
-	short, aboveMemoryRequest, killed [end - installed]bool
+	// By minute since the installation, how many pods were ready, and how many of them asked for more than a request:
+	ready, short, aboveMemoryRequest [end - installed]int
+	killed                           [end - installed]bool // any of them
 
 	reasons [2]map[string]int // for CPU and memory: how often each of Tidemark's reasons has kept the request up in the last week
+}
+
+// minutesOfOnePod turns a count of pods for each minute into the minutes a day of an average pod. If one of ten pods is short for an hour
+// each day, that makes six minutes. The time between the runs of a CronJob does not lower its number of pods.
+func (t *tally) minutesOfOnePod(pods []int) float64 {
+	var affected, ready, running float64
+	for minute := range pods {
+		affected, ready = affected+float64(pods[minute]), ready+float64(t.ready[minute])
+		if t.ready[minute] > 0 {
+			running++
+		}
+	}
+	const days = (end - installed) / day
+	return affected / (ready / running) / days
 }
 
 // playWith plays the workload, and adds to the tally of each container. The sizer may be nil.
@@ -109,10 +124,17 @@ func (p *play) countPods(scaler *controller) {
 func (p *play) serve(container int) (total usage) {
 	c, has := &p.played[container], p.sizes[container]
 	var highest usage
+	var short, aboveMemoryRequest int
 	c.used = c.used[:0]
 	for _, pod := range p.pods[:p.ready] {
 		u := p.demand(&p.containers[container], pod, p.minute, p.ready)
 		highest.cpu, highest.memory = max(highest.cpu, u.cpu), max(highest.memory, u.memory)
+		if u.cpu > float64(has.CPURequest) {
+			short++
+		}
+		if u.memory > float64(has.MemoryRequest) {
+			aboveMemoryRequest++
+		}
 		if has.CPULimit > 0 {
 			u.cpu = min(u.cpu, float64(has.CPULimit))
 		}
@@ -123,8 +145,9 @@ func (p *play) serve(container int) (total usage) {
 	}
 	c.throttled, c.killed = has.CPULimit > 0 && highest.cpu > float64(has.CPULimit), highest.memory > float64(has.MemoryLimit)
 	if at := p.minute - installed; at >= 0 {
-		c.tally.short[at] = c.tally.short[at] || highest.cpu > float64(has.CPURequest)
-		c.tally.aboveMemoryRequest[at] = c.tally.aboveMemoryRequest[at] || highest.memory > float64(has.MemoryRequest)
+		c.tally.ready[at] += p.ready
+		c.tally.short[at] += short
+		c.tally.aboveMemoryRequest[at] += aboveMemoryRequest
 		c.tally.killed[at] = c.tally.killed[at] || c.killed
 	}
 	if p.minute >= settled {

@@ -3,11 +3,8 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
-	"strings"
-	"text/tabwriter"
 )
 
 // contender is one way to size a fleet.
@@ -39,22 +36,25 @@ type row struct {
 	Seed  uint64 `json:"seed,omitempty"`
 	Class string `json:"class,omitempty"`
 
-	Used    float64 `json:"used"`
-	Before  float64 `json:"before"`
-	Careful float64 `json:"careful"`
-	Waste   float64 `json:"waste"`
+	Used  float64 `json:"used"`
+	Waste float64 `json:"waste"`
 
 	Untouched outcome `json:"untouched"`
+	Careful   outcome `json:"careful"`
 	Defaults  outcome `json:"defaults"`
-	Advised   outcome `json:"with_advice"`
 	VPA       outcome `json:"vpa"`
+
+	// Under these, owners edit their HPAs.
+	Advised      outcome `json:"with_advice"`
+	VPASameEdits outcome `json:"vpa_with_same_edits"` // those of Advised, in the same minutes
+	VPAAllEdits  outcome `json:"vpa_with_all_edits"`  // the careful target and minimum, advised or not
 
 	// These are the codes that have most often kept a container's requests up under the defaults.
 	CPUReason    string `json:"cpu_reason,omitempty"`
 	MemoryReason string `json:"memory_reason,omitempty"`
 }
 
-// outcome is how a row has fared under one contender. Minutes are means over its containers, and count if any replica was affected.
+// outcome is how a row has fared under one contender. Minutes are those of an average pod, and means over the row's containers.
 type outcome struct {
 	Requests float64 `json:"requests"`
 	Removed  float64 `json:"removed"` // the share of the waste
@@ -64,23 +64,34 @@ type outcome struct {
 	Kills              int     `json:"kills"` // those of minutes in a row count once
 }
 
-func (r *row) outcomes() [4]*outcome {
-	return [...]*outcome{&r.Untouched, &r.Defaults, &r.Advised, &r.VPA}
+func (r *row) outcomes() []*outcome {
+	return []*outcome{&r.Untouched, &r.Careful, &r.Defaults, &r.VPA, &r.Advised, &r.VPASameEdits, &r.VPAAllEdits}
+}
+
+// outcomeNames are in the order of outcomes.
+var outcomeNames = []string{
+	"The owners", "The careful sizing", "Tidemark", "VPA", "Tidemark, with its advice", "VPA, with the same edits", "VPA, with all edits",
 }
 
 // compare plays a workload with all contenders, and returns a row for each container.
 func compare(w *workload) (rows []*row) {
 	untouched, careful := contender{parts: whole}.play(w), contender{parts: sizeCarefully}.play(w)
 	ours, theirs := contender{pools, newTidemark}.play(w), contender{whole, newVPA}.play(w)
-	advised := contender{forOwnersEdits, newAdvisedTidemark}.play(w)
+	edits := hpaEdits{}
+	advised := contender{pools, edits.newTidemark}.play(editable(w))
+	sameEdits, allEdits := theirs, theirs
+	if w.hpa != nil {
+		sameEdits = contender{whole, edits.newVPA}.play(editable(w))
+		allEdits = contender{whole, hpaEdits{installed: w.hpa.withCarefulTarget().withCarefulMinimum()}.newVPA}.play(editable(w))
+	}
 	for i, c := range w.containers {
 		r := &row{Name: w.name, Seed: w.seed, Class: c.class, Used: untouched[i].used}
 		if i > 0 {
 			r.Name += ":" + c.name
 		}
-		r.Careful = outcomeOf(careful, untouched, i).Requests
-		r.Untouched, r.Defaults, r.VPA = outcomeOf(untouched, untouched, i), outcomeOf(ours, untouched, i), outcomeOf(theirs, untouched, i)
-		r.Advised = outcomeOf(advised, untouched, i)
+		for j, tallies := range [][]tally{untouched, careful, ours, theirs, advised, sameEdits, allEdits} {
+			*r.outcomes()[j] = outcomeOf(tallies, untouched, i)
+		}
 		r.CPUReason, r.MemoryReason = mostFrequent(ours[i].reasons[0]), mostFrequent(ours[i].reasons[1])
 		r.computeShares()
 		rows = append(rows, r)
@@ -99,14 +110,8 @@ func outcomeOf(tallies, untouched []tally, container int) outcome {
 			o.Requests += ofOtherPods(i)
 		}
 	}
-	const days = (end - installed) / day
-	for minute := range t.short {
-		if t.short[minute] {
-			o.ShortMinutes += 1.0 / days
-		}
-		if t.aboveMemoryRequest[minute] {
-			o.AboveMemoryRequest += 1.0 / days
-		}
+	o.ShortMinutes, o.AboveMemoryRequest = t.minutesOfOnePod(t.short[:]), t.minutesOfOnePod(t.aboveMemoryRequest[:])
+	for minute := range t.killed {
 		if t.killed[minute] && (minute == 0 || !t.killed[minute-1]) {
 			o.Kills++
 		}
@@ -119,11 +124,10 @@ func mostFrequent(counts map[string]int) string {
 }
 
 func (r *row) computeShares() {
-	r.Before = r.Untouched.Requests
-	r.Waste = r.Before - r.Careful
+	r.Waste = r.Untouched.Requests - r.Careful.Requests
 	for _, o := range r.outcomes() {
 		if r.Waste > 0 {
-			o.Removed = (r.Before - o.Requests) / r.Waste
+			o.Removed = (r.Untouched.Requests - o.Requests) / r.Waste
 		}
 	}
 }
@@ -135,7 +139,6 @@ func sum(name string, containers []*row, meets func(*row) bool) *row {
 	total, count := &row{Name: name}, float64(len(containers))
 	for _, r := range containers {
 		total.Used += r.Used / fleets
-		total.Careful += r.Careful / fleets
 		for i, o := range total.outcomes() {
 			part := r.outcomes()[i]
 			o.Requests += part.Requests / fleets
@@ -154,15 +157,12 @@ type report struct {
 	Seeds  uint64 `json:"seeds"`
 	Demand string `json:"demand"` // "recorded" or "drawn"
 
-	// These are the shares of the waste outside databases.
-	Removed           float64 `json:"removed"`
-	RemovedWithAdvice float64 `json:"removed_with_advice"`
-	RemovedByVPA      float64 `json:"removed_by_vpa"`
-
-	Classes         []*row `json:"classes"`
+	Classes         []*row `json:"classes"` // without those that were not played
 	AllButDatabases *row   `json:"all_but_databases"`
-	Fleets          []*row `json:"fleets"` // the same for each seed
-	Containers      []*row `json:"containers"`
+	// Elsewhere leaves out DaemonSets too, and the containers whose requests an HPA counts. VPA is free to size all that remain.
+	Elsewhere  *row   `json:"outside_hpas_and_daemonsets"`
+	Fleets     []*row `json:"fleets"` // AllButDatabases for each seed
+	Containers []*row `json:"containers"`
 }
 
 func newReport(o options, containers []*row) *report {
@@ -171,50 +171,17 @@ func newReport(o options, containers []*row) *report {
 		r.Demand = "recorded"
 	}
 	for _, class := range classes {
-		r.Classes = append(r.Classes, sum(class, containers, func(c *row) bool { return c.Class == class }))
+		if total := sum(class, containers, func(c *row) bool { return c.Class == class }); total.Used > 0 {
+			r.Classes = append(r.Classes, total)
+		}
 	}
 	r.AllButDatabases = sum("all but databases", containers, func(c *row) bool { return c.Class != databases })
-	r.Removed, r.RemovedByVPA = r.AllButDatabases.Defaults.Removed, r.AllButDatabases.VPA.Removed
-	r.RemovedWithAdvice = r.AllButDatabases.Advised.Removed
+	r.Elsewhere = sum("of those, outside HPAs and DaemonSets", containers, func(c *row) bool {
+		return !slices.Contains([]string{databases, autoscaled, countedSidecars, byPool, busyNodes}, c.Class)
+	})
 	for i := range o.seeds {
 		seed := o.seed + i
-		r.Fleets = append(r.Fleets, sum(fmt.Sprintf("of those, seed %d", seed), containers, func(c *row) bool { return c.Class != databases && c.Seed == seed }))
+		r.Fleets = append(r.Fleets, sum(fmt.Sprintf("seed %d", seed), containers, func(c *row) bool { return c.Class != databases && c.Seed == seed }))
 	}
 	return r
-}
-
-func (r *report) print(out io.Writer) {
-	fmt.Fprintf(out, "Demand is %s. Amounts are for one fleet and a month, at 20 a core and 3 a GiB.\n", r.Demand)
-	fmt.Fprint(out, "Short minutes a day and kills are given as untouched / defaults / with advice / VPA.\n\n")
-	rows := append(slices.Clone(r.Classes), r.AllButDatabases)
-	if r.Seeds > 1 {
-		rows = append(rows, r.Fleets...)
-	}
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "CLASS\t"+columns)
-	for _, row := range rows {
-		fmt.Fprintf(table, "%s\t%s\n", row.Name, row.cells())
-	}
-	table.Flush()
-}
-
-func (r *report) printContainers(out io.Writer) {
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "SEED\tCONTAINER\t"+columns+"\tCPU KEPT BY\tMEMORY KEPT BY")
-	for _, c := range r.Containers {
-		fmt.Fprintf(table, "%d\t%s\t%s\t%s\t%s\n", c.Seed, c.Name, c.cells(), cmp.Or(c.CPUReason, "-"), cmp.Or(c.MemoryReason, "-"))
-	}
-	table.Flush()
-	fmt.Fprintln(out)
-}
-
-const columns = "REQUESTS\tUSED\tCAREFUL\tWASTE\tREMOVED\tWITH ADVICE\tBY VPA\tSHORT MINUTES\tKILLS"
-
-func (r *row) cells() string {
-	var short, kills []string
-	for _, o := range r.outcomes() {
-		short, kills = append(short, fmt.Sprintf("%.1f", o.ShortMinutes)), append(kills, fmt.Sprint(o.Kills))
-	}
-	return fmt.Sprintf("%.0f\t%.0f\t%.0f\t%.0f\t%.0f %%\t%.0f %%\t%.0f %%\t%s\t%s", r.Before, r.Used, r.Careful, r.Waste,
-		100*r.Defaults.Removed, 100*r.Advised.Removed, 100*r.VPA.Removed, strings.Join(short, " / "), strings.Join(kills, " / "))
 }

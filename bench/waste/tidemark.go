@@ -30,7 +30,7 @@ type tidemark struct {
 	release  int
 	sweeps   schedule
 
-	takesAdvice bool // the owner follows all advice, at the installation and again a day later
+	edits hpaEdits // nil unless the owner follows all advice, at the installation and again a day later
 }
 
 // service is a container as the server knows it.
@@ -50,12 +50,6 @@ func newTidemark(w *workload) sizer {
 	return t
 }
 
-func newAdvisedTidemark(w *workload) sizer {
-	t := newTidemark(w).(*tidemark)
-	t.takesAdvice = true
-	return t
-}
-
 func (t *tidemark) observe(p *play) {
 	for i, s := range t.services {
 		s.addUsage(p, &p.played[i])
@@ -66,7 +60,7 @@ func (t *tidemark) observe(p *play) {
 // get the newest target too.
 func (t *tidemark) resize(p *play) {
 	now := timeOf(p.minute)
-	readsAdvice := t.takesAdvice && (p.minute == installed || p.minute == installed+day)
+	readsAdvice := t.edits != nil && (p.minute == installed || p.minute == installed+day)
 	isDue := t.sweeps.begins(p.minute) || p.isRenewed || readsAdvice
 	for _, s := range t.services {
 		isDue = isDue || s.hasNews || (!s.expires.IsZero() && !now.Before(s.expires))

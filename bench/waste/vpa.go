@@ -1,18 +1,35 @@
 package main
 
 import (
+	"cmp"
+
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/tidemark-project/tidemark/bench/internal/vpa"
-	"github.com/tidemark-project/tidemark/internal/kube"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// verticalAutoscaler is one VerticalPodAutoscaler for a workload, which resizes in place and keeps each limit's ratio to its request.
-// VPA's manual forbids it beside an HPA on the same resource, so a container's controlledResources leave out those that its HPA counts.
-type verticalAutoscaler struct{ *vpa.Workload }
+// verticalAutoscaler is one VerticalPodAutoscaler for a workload, which resizes in place. It changes only requests (RequestsOnly), because
+// limits that fall with them would cause OOM kills that an owner can avoid with that one setting.
+//
+// VPA's manual forbids it beside an HPA on the same resource, so a container's controlledResources leave out those whose utilization its
+// HPA counts.
+type verticalAutoscaler struct {
+	*vpa.Workload
 
-func newVPA(w *workload) sizer { return verticalAutoscaler{vpa.NewWorkload(len(w.containers))} }
+	edits hpaEdits // that the owner makes
+}
+
+func newVPA(w *workload) sizer { return hpaEdits{}.newVPA(w) }
+
+// newVPA returns a VPA whose owner makes the edits.
+func (e hpaEdits) newVPA(w *workload) sizer {
+	var limits []size.Size
+	for _, c := range w.containers {
+		limits = append(limits, size.Size{CPUMillis: c.CPULimit, MemoryBytes: c.MemoryLimit})
+	}
+	return verticalAutoscaler{vpa.NewWorkload(limits), e}
+}
 
 func (v verticalAutoscaler) observe(p *play) {
 	now := timeOf(p.minute + 1)
@@ -28,6 +45,9 @@ func (v verticalAutoscaler) observe(p *play) {
 }
 
 func (v verticalAutoscaler) resize(p *play) {
+	if edited, ok := v.edits[p.minute]; ok {
+		*p.hpa = *edited.clone()
+	}
 	if p.minute < installed || p.replicas == 0 {
 		return
 	}
@@ -45,21 +65,7 @@ func (v verticalAutoscaler) resize(p *play) {
 		requests = v.Admit
 	}
 	for i, to := range requests(timeOf(p.minute), controlled) {
-		if to != controlled[i] {
-			setRequests(&p.sizes[i], p.containers[i].Resources, to)
-		}
-	}
-}
-
-// setRequests sets the requests that are not 0, and gives their limits the declared ratio.
-func setRequests(has *kube.Resources, declared kube.Resources, to size.Size) {
-	limit := func(request, declaredRequest, declaredLimit int64) int64 {
-		return int64(float64(request) * (float64(declaredLimit) / float64(declaredRequest)))
-	}
-	if to.CPUMillis > 0 {
-		has.CPURequest, has.CPULimit = to.CPUMillis, limit(to.CPUMillis, declared.CPURequest, declared.CPULimit)
-	}
-	if to.MemoryBytes > 0 {
-		has.MemoryRequest, has.MemoryLimit = to.MemoryBytes, limit(to.MemoryBytes, declared.MemoryRequest, declared.MemoryLimit)
+		has := &p.sizes[i]
+		has.CPURequest, has.MemoryRequest = cmp.Or(to.CPUMillis, has.CPURequest), cmp.Or(to.MemoryBytes, has.MemoryRequest)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -40,11 +41,33 @@ func TestSharesAreOfTheWasteOutsideDatabases(t *testing.T) {
 	all := r.AllButDatabases
 	assert.Equal(t, "drawn", r.Demand)
 	assert.InDelta(t, admin[0].Waste+admin[1].Waste, all.Waste, 1e-9)
-	assert.InDelta(t, (all.Before-all.Defaults.Requests)/all.Waste, r.Removed, 1e-9)
-	assert.IsIncreasing(t, []float64{0, all.Used, all.Careful, all.Before})
-	assert.Equal(t, outcome{Requests: all.Before}, all.Untouched, "an untouched fleet loses nothing")
-	assert.Greater(t, r.Removed, 0.5)
-	assert.Greater(t, r.RemovedByVPA, 0.5)
+	before := all.Untouched.Requests
+	assert.InDelta(t, (before-all.Defaults.Requests)/all.Waste, all.Defaults.Removed, 1e-9)
+	assert.IsIncreasing(t, []float64{0, all.Used, all.Careful.Requests, before})
+	assert.Equal(t, outcome{Requests: before}, all.Untouched, "an untouched fleet loses nothing")
+	assert.Greater(t, all.Defaults.Removed, 0.5)
+	assert.Greater(t, all.VPA.Removed, 0.5)
+}
+
+func TestTablesHaveThePlainRatiosAndTheResultOutsideHPAsAndDaemonSets(t *testing.T) {
+	var containers []*row
+	for _, class := range classes {
+		c := &row{Name: class, Seed: 1, Class: class, Used: 10}
+		c.Untouched.Requests, c.Careful.Requests, c.Defaults.Requests, c.VPA.Requests = 120, 20, 30, 15
+		containers = append(containers, c)
+	}
+	var out strings.Builder
+	newReport(options{seed: 1, seeds: 1}, containers).print(&out)
+	assert.Contains(t, out.String(), "\n| Tidemark | 90 % | 0.25 | 3.00 |")
+	assert.Contains(t, out.String(), "\n| **All but databases** | 1000 | 90/105 % |")
+	assert.Contains(t, out.String(), "\n| **Of those, outside HPAs and DaemonSets** | 600 | 90/105 % |")
+}
+
+func TestOnlyTheChosenWorkloadsArePlayed(t *testing.T) {
+	chosen, err := choose(drawFleet(1, nil), []string{"images"})
+	require.NoError(t, err)
+	assert.Equal(t, []*workload{drawn(1, "images")}, chosen)
+	require.ErrorContains(t, run(io.Discard, options{seeds: 1, workloads: []string{"image"}}), `no "image", only postgres, `)
 }
 
 func TestHPAFollowsTheControllersRules(t *testing.T) {
@@ -111,16 +134,32 @@ func TestTooSmallASizeCountsAsHarm(t *testing.T) {
 	assert.Equal(t, 1, o.Kills)
 }
 
-func TestBothContendersRescueAKilledContainer(t *testing.T) {
+func TestMinutesAreThoseOfAnAveragePod(t *testing.T) {
+	shortMinutes := func(w *workload, cpuRequest int64) float64 {
+		tallies := contender{pools, func(*workload) sizer { return resizer(func(r *kube.Resources) { r.CPURequest = cpuRequest }) }}.play(w)
+		return outcomeOf(tallies, tallies, 0).ShortMinutes
+	}
+	daemons := drawn(1, "trace-agent")
+	daemons.pods[0].load = 1e6
+	assert.InDelta(t, day/float64(len(daemons.pods)), shortMinutes(daemons, 1000), 1e-6, "one pod of a DaemonSet is always short")
+	assert.InDelta(t, 40, shortMinutes(drawn(1, "nightly"), 1), 1e-6, "a CronJob is short only while it runs")
+}
+
+func TestCarefulSizingCoversASidecarOfFewerReplicas(t *testing.T) {
+	for _, name := range []string{"search", "api", "payments"} {
+		careful := contender{parts: sizeCarefully}.play(drawn(1, name))
+		assert.Less(t, outcomeOf(careful, careful, 1).ShortMinutes, 0.02*day, "%s has a request above the 98th percentile", name)
+	}
+}
+
+func TestTidemarkRescuesAKilledContainer(t *testing.T) {
 	w := drawn(1, "auth")
 	for minute := settled; minute < end; minute++ {
 		w.containers[0].level[minute] *= 2
 	}
-	for _, c := range []contender{{pools, newTidemark}, {whole, newVPA}} {
-		killed := c.play(w)[0].killed
-		assert.True(t, killed[settled-installed])
-		assert.NotContains(t, killed[settled-installed+hour:], true)
-	}
+	killed := contender{pools, newTidemark}.play(w)[0].killed
+	assert.True(t, killed[settled-installed])
+	assert.NotContains(t, killed[settled-installed+hour:], true)
 }
 
 // watched is a sizer that shows each minute to a function.
@@ -142,6 +181,31 @@ func TestVPALeavesWhatAnHPACounts(t *testing.T) {
 	assert.Equal(t, w.containers[0].CPURequest, last[0].CPURequest)
 	assert.Less(t, last[0].MemoryRequest, w.containers[0].MemoryRequest)
 	assert.Less(t, last[1].CPURequest, w.containers[1].CPURequest)
+}
+
+func TestVPALeavesLimitsAndStaysWithinThem(t *testing.T) {
+	w := drawn(1, "auth")
+	declared := w.containers[0].Resources
+	w.containers[0].cpu = 10 * float64(declared.CPULimit)
+	var last kube.Resources
+	w.playWith(watched{newVPA(w), func(p *play) { last = p.sizes[0] }}, make([]tally, 1))
+	assert.Less(t, last.MemoryRequest, declared.MemoryRequest)
+	last.MemoryRequest = declared.MemoryRequest
+	assert.Equal(t, declared, last)
+}
+
+func TestOwnersOfAVPAMakeTheSameEditsInTheSameMinutes(t *testing.T) {
+	for _, name := range []string{"search", "gateway"} { // One has a low target, and the other a high minimum.
+		w, edits := drawn(1, name), hpaEdits{}
+		hpas := func(newSizer func(*workload) sizer) (all []*hpa) {
+			edited := editable(w)
+			edited.playWith(watched{newSizer(edited), func(p *play) { all = append(all, p.hpa.clone()) }}, make([]tally, len(w.containers)))
+			return all
+		}
+		advised := hpas(edits.newTidemark)
+		assert.NotEqual(t, w.hpa, advised[installed], name)
+		assert.True(t, reflect.DeepEqual(advised, hpas(edits.newVPA)), name)
+	}
 }
 
 func TestHeapThatIsAShareShrinksOnlyAtARelease(t *testing.T) {

@@ -11,22 +11,26 @@ import (
 )
 
 // Workload is the Vertical Pod Autoscaler, with its defaults and in-place updates, for several pods of several containers. All pods have
-// the same size and age. Containers and replicas are numbered from 0, and a request of 0 is one that it does not control.
+// the same size and age. Its controlledValues are RequestsOnly, so limits stay, and no request exceeds its limit.
+//
+// Containers and replicas are numbered from 0, and a request of 0 is one that it does not control.
 type Workload struct {
 	estimators logic.PodResourceRecommender
 	states     model.ContainerNameToAggregateStateMap
 	replicas   [][]*model.ContainerState // by container
+	limits     []size.Size               // by container; an amount of 0 is no limit
 	pod        pod
 }
 
-// NewWorkload returns an autoscaler for pods with so many containers.
-func NewWorkload(containers int) *Workload {
+// NewWorkload returns an autoscaler for pods whose containers have these limits.
+func NewWorkload(limits []size.Size) *Workload {
 	w := &Workload{
 		estimators: newEstimators(Percentile, Margin),
 		states:     model.ContainerNameToAggregateStateMap{},
-		replicas:   make([][]*model.ContainerState, containers),
+		replicas:   make([][]*model.ContainerState, len(limits)),
+		limits:     limits,
 	}
-	for i := range containers {
+	for i := range limits {
 		w.states[strconv.Itoa(i)] = model.NewAggregateContainerState()
 	}
 	return w
@@ -68,9 +72,20 @@ func (w *Workload) recommend(requests []size.Size) (all []recommendation) {
 	recommended := w.estimators.GetRecommendedPodResources(w.states)
 	for i, has := range requests {
 		of := recommended[strconv.Itoa(i)]
-		all = append(all, recommendation{has, amounts(of.Target), amounts(of.LowerBound), amounts(of.UpperBound)})
+		all = append(all, recommendation{has, w.capped(i, of.Target), w.capped(i, of.LowerBound), w.capped(i, of.UpperBound)})
 	}
 	return all
+}
+
+// capped lowers recommended amounts to the limits of a container, as capRecommendationToContainerLimit in pkg/utils/vpa does.
+func (w *Workload) capped(container int, recommended model.Resources) size.Size {
+	capped := amounts(recommended)
+	for _, r := range []size.Resource{size.CPU, size.Memory} {
+		if limit := w.limits[container].Get(r); limit > 0 {
+			capped.Set(r, min(capped.Get(r), limit))
+		}
+	}
+	return capped
 }
 
 func targets(all []recommendation) []size.Size {

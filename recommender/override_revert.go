@@ -279,11 +279,17 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 	}
 	without := f.historyWithout(original, ended)
 	without.Pins = nil
-	wanted := decide(without).Target
+	decision := decide(without)
+	wanted := decision.Target
 	var goesBack [3]bool
 	for _, period := range ended {
 		r, current := period.resource, f.history.Current.Get(period.resource)
 		wouldHaveGrown := current > period.before.Request && wanted.Get(r) > period.before.Request
+		// An ordinary change would leave the limit that a rolled-back release has driven up. So if only the request would have grown, the
+		// revert is made anyway, and the request grows afterwards.
+		if limit := period.before.Limit; period.abandoned != nil && limit > 0 && decision.TargetLimits.MemoryBytes == limit {
+			wouldHaveGrown = false
+		}
 		wouldHaveShrunk := current < period.before.Request && wanted.Get(r) < period.before.Request
 		// If the service would have moved in the direction of the override anyway, there is no revert. An ordinary change then goes
 		// straight to the size that it needs.

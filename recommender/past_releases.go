@@ -33,6 +33,9 @@ type Release struct {
 	// UsedBytes is the most memory that a replica of this release has used while another release was short. Suppose that release B is
 	// OOM-killed at 1Gi while release A uses 1Gi too. The load may then have caused the shortage, and B is not to blame.
 	UsedBytes int64
+	// RaisedBytes is the highest memory limit that a replica of this release has got after it was short, while other releases ran beside it.
+	// Such a raise may never become the size of the service. It is only shown to people, and no decision reads it.
+	RaisedBytes int64
 }
 
 // RunningReleases are the releases that have replicas from a time on, the oldest first.
@@ -190,10 +193,10 @@ func (log releaseLog) highestNeed(among, usageIn []RunningReleases) (highest int
 }
 
 // abandonedAt returns the abandoned release that is to blame for a shortage at a time and a memory capacity, or nil. None is to blame if
-// other releases needed as much, or if the capacity had been scaled down.
+// other releases needed about as much, or if the capacity had been scaled down.
 func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 	for _, period := range f.abandonedPeriods {
-		isShared := capacity <= period.OthersBytes || nearly(capacity, period.OthersBytes)
+		isShared := period.OthersBytes >= times(fullMemory, capacity)
 		isAfterScaleDown := capacity < period.capacityBefore && !nearly(capacity, period.capacityBefore)
 		if period.contains(at) && !isShared && !isAfterScaleDown {
 			return period.release

@@ -303,3 +303,25 @@ func TestHistoryForReportsHasNoKillOrPeakOfARolledBackRelease(t *testing.T) {
 	require.Len(t, c.Signals, 1, "the original is unchanged")
 	require.Equal(t, 2*gib, c.MemoryPeak(c.Now.Add(-day)))
 }
+
+func TestRollbackRestoresTheLimitAlthoughTheRequestHasToGrow(t *testing.T) {
+	c := newFollowingService()
+	c.run("b")
+	c.leak((*container).applyWithCause)
+	require.Greater(t, c.Limits.MemoryBytes, 8*gib)
+	c.run("a")
+	c.Releases[len(c.Releases)-1].Releases[0].UsedBytes = 450 * mib
+	for range 2 {
+		c.applyWithCause()
+		c.wait(slot)
+		c.use(450 * mib)
+	}
+	require.Equal(t, 2*gib, c.Limits.MemoryBytes)
+	require.Equal(t, 480*mib, c.Current.MemoryBytes)
+}
+
+func TestRollbackLeavesAKillAtALimitThatTheEarlierReleaseNearlyFilled(t *testing.T) {
+	c := newFollowingService()
+	c.leakBesideFirstRelease("b", 2000*mib)
+	require.Equal(t, 2*gib, c.decide().KilledMemoryBytes)
+}

@@ -13,7 +13,8 @@ import (
 // workload, such as a ReplicaSet. An example is "5d4f8~134217728,7c9b6=1073741824".
 //
 // The number after "=" is the highest memory limit at which the release has run out of memory or was about to (ShortBytes). The number
-// after "~" is the most memory that it has used while another release was that short (UsedBytes).
+// after "~" is the most memory that it has used while another release was that short (UsedBytes). A last number after "^" is the
+// limit to which its replicas were raised beside those of other releases (RaisedBytes), as in "7c9b6=1073741824~0^1342177280".
 const Releases = OwnPrefix + "releases"
 
 // maxReleases is how many of the newest releases count.
@@ -26,13 +27,14 @@ var releaseName = regexp.MustCompile(`^[\w.+-]{1,63}$`)
 func ParseReleases(text string) (releases []recommender.Release) {
 	entries := strings.Split(text, ",")
 	for _, entry := range entries[max(0, len(entries)-maxReleases):] {
-		entry, used, _ := strings.Cut(strings.TrimSpace(entry), "~")
+		entry, raised, _ := strings.Cut(strings.TrimSpace(entry), "^")
+		entry, used, _ := strings.Cut(entry, "~")
 		name, short, _ := strings.Cut(entry, "=")
 		if !releaseName.MatchString(name) {
 			return nil
 		}
 		if !slices.ContainsFunc(releases, func(r recommender.Release) bool { return r.Name == name }) {
-			releases = append(releases, recommender.Release{Name: name, ShortBytes: Amount(short), UsedBytes: Amount(used)})
+			releases = append(releases, recommender.Release{Name: name, ShortBytes: Amount(short), UsedBytes: Amount(used), RaisedBytes: Amount(raised)})
 		}
 	}
 	return releases
@@ -46,8 +48,12 @@ func FormatReleases(releases []recommender.Release) string {
 		if r.ShortBytes > 0 {
 			entry += "=" + strconv.FormatInt(r.ShortBytes, 10)
 		}
-		if r.UsedBytes > 0 {
+		// A reader that does not know "^" takes it for a part of the number before it, and ignores that number. "~0" protects ShortBytes.
+		if r.UsedBytes > 0 || r.RaisedBytes > 0 {
 			entry += "~" + strconv.FormatInt(r.UsedBytes, 10)
+		}
+		if r.RaisedBytes > 0 {
+			entry += "^" + strconv.FormatInt(r.RaisedBytes, 10)
 		}
 		entries = append(entries, entry)
 	}

@@ -14,6 +14,7 @@ func TestReleasesAreReadWholeOrNotAtAll(t *testing.T) {
 		"":                        "",
 		"v1.2.0, v1.3.0=1048576":  "v1.2.0,v1.3.0=1048576",
 		"a,a,b=much":              "a,b",
+		"a~400,b=100^200":         "a~400,b=100~0^200",
 		"a,,b":                    "",
 		"a,\x1b[2J":               "",
 		strings.Repeat("a", 64):   "",

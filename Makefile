@@ -83,6 +83,11 @@ bench-waste: ## Measure how much waste our defaults and VPA remove from a drawn 
 bench-sweep: build engine ## Measure evaluations of 100,000 services, including ClickHouse, and the delay of signals.
 	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/sweep.json"
 
+.PHONY: bench-sweep-cost
+bench-sweep-cost: build engine last-release ## Measure the CPU time of a sweep of 10,000 services, in turn with the last release.
+	@cd bench && go run ./sweep --tidemark "$(CURDIR)/build/tidemark" --release "$(LAST_RELEASE)/tidemark" --services 10000 \
+	  --out "$(CURDIR)/build/bench/sweep-cost.json" $(ARGS)
+
 .PHONY: bench-commands
 bench-commands: build engine ## Measure the CPU of commands and routes for 200 and 2,000 services, and the memory beside watchers that do not read.
 	@cd bench && go run ./commands --tidemark "$(CURDIR)/build/tidemark" --out "$(CURDIR)/build/bench/commands.json" $(ARGS)

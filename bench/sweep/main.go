@@ -3,6 +3,7 @@
 // fleet in operation is slower. The goal for share_of_read is 0.7.
 //
 // With --surges it measures how soon so many services are answered that run out of CPU at once, and fails above 10 seconds.
+// With --release it compares the CPU time of a sweep with that of a release, and fails above 1.2 times as much.
 package main
 
 import (
@@ -53,6 +54,7 @@ func main() {
 	out := flag.String("out", "", "file for the result as JSON")
 	surges := flag.Int("surges", 0, "measure only how soon so many simultaneous shortages of CPU are answered")
 	autoscalers := flag.Bool("hpa", false, "measure only how much more a sweep costs if every service has an HPA")
+	release := flag.String("release", "", "measure only the CPU time of a sweep, in turn with this program of a release")
 	flag.Parse()
 	log.SetFlags(log.Ltime)
 
@@ -67,6 +69,17 @@ func main() {
 		report(*out, r)
 		if r.LastAnswer > milliseconds(surgeGoal) {
 			log.Fatalf("the last answer took more than %s", surgeGoal)
+		}
+		return
+	}
+	if *release != "" {
+		r, err := compareWithRelease(*program, *release, *services)
+		if err != nil {
+			log.Fatal(err)
+		}
+		report(*out, r)
+		if r.CPUOverRelease > maxCPUOverRelease {
+			log.Fatalf("a sweep costs more than %g times as much as that of the release", maxCPUOverRelease)
 		}
 		return
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/tidemark-project/tidemark/internal/model/evaluation"
 	"github.com/tidemark-project/tidemark/internal/testenv/process"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/storage/clickhouse"
 )
 
@@ -161,27 +162,31 @@ func serviceNames(services int) []string {
 }
 
 // Fill writes the last 8 days of each service, in the engine itself. Each uses its own share of what it has, more by day than
-// by night, with some noise.
+// by night, with some noise. The peak of a slot is up to 30 % above its median, and in one slot of 20 up to three times that. Each service
+// has a release every other day, and its replicas then start for half an hour.
 func (b *Testbed) Fill(ctx context.Context, services int) error {
 	if err := b.SetSizes(ctx, services, cpuMillis, 30*24*time.Hour); err != nil {
 		return err
 	}
 	const chunk = 5000
+	newest := time.Now().Truncate(recommender.SlotLength)
 	for first := 0; first < services; first += chunk {
-		err := b.SQL.Exec(ctx, fmt.Sprintf(`INSERT INTO service_usage
-			(service, slot, cpu_replicas, cpu_millis, cpu_total_millis, memory_replicas, memory_bytes, samples)
-			WITH intDiv(number, 1152) + %d AS n, number %% 1152 AS s,
-				toStartOfTenMinutes(now()) - INTERVAL 10 * (1151 - s) MINUTE AS at,
+		slots := fmt.Sprintf(`(SELECT intDiv(number, 1152) + %d AS n, number %% 1152 AS s, %s AS service,
+				toDateTime(%d) - INTERVAL 10 * (1151 - s) MINUTE AS at,
 				toUInt32(%d * (0.1 + n %% 7 / 10) * (1 + 0.3 * sin(s / 144 * 2 * pi())) * (0.9 + cityHash64(number) %% 1000 / 5000)) AS cpu
-			SELECT %s, at, 2, cpu, cpu * 2, 2, toUInt64(%d * (0.3 + n %% 5 / 10) * (0.95 + cityHash64(s, n) %% 1000 / 20000)), 80
-			FROM numbers(%d)`, first, cpuMillis, NameSQL, MemoryBytes, min(chunk, services-first)*1152))
-		if err != nil {
+			FROM numbers(%d))`, first, NameSQL, newest.Unix(), cpuMillis, min(chunk, services-first)*1152)
+		usage := fmt.Sprintf(`INSERT INTO service_usage (service, slot, cpu_replicas, cpu_millis, cpu_total_millis, memory_replicas, memory_bytes, samples)
+			SELECT service, at, 2, cpu, cpu * 2, 2, toUInt64(%d * (0.3 + n %% 5 / 10) * (0.95 + cityHash64(s, n) %% 1000 / 20000)), 80 FROM %s`,
+			MemoryBytes, slots)
+		peaks := `INSERT INTO service_cpu_peaks (service, slot, cpu_millis, starting)
+			SELECT service, at, toUInt32(cpu * (1 + cityHash64(n, s) % 1000 / 1000 * if(cityHash64(n, s, 1) % 20 = 0, 2, 0.3))), (s + n) % 288 < 3 FROM ` + slots
+		if err := errors.Join(b.SQL.Exec(ctx, usage), b.SQL.Exec(ctx, peaks)); err != nil {
 			return err
 		}
 	}
 	// Written in one go, a large fleet has more parts than a small one, which is no property of its size. So both get the fewest there
 	// can be; a week that is not over has more, and is read more slowly.
-	return b.SQL.Exec(ctx, "OPTIMIZE TABLE service_usage FINAL")
+	return errors.Join(b.SQL.Exec(ctx, "OPTIMIZE TABLE service_usage FINAL"), b.SQL.Exec(ctx, "OPTIMIZE TABLE service_cpu_peaks FINAL"))
 }
 
 // Sweep has every service evaluated once and returns when that is done.

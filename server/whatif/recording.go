@@ -54,7 +54,6 @@ func Recording(ctx context.Context, config clickhouse.Config, begin time.Time) b
 }
 
 // replayable converts a service and its history to the input of a backtest. A service that is scaled to zero is replayed with one replica.
-// Each slot, which is the usage of ten minutes, becomes one sample.
 func replayable(service model.Service, h *model.History) *backtest.Service {
 	replayed := &backtest.Service{
 		Name: service.Name, Labels: service.Labels, Provisioned: service.Size, Limits: service.Limits, Container: service.Workload.GetContainer(),
@@ -62,7 +61,25 @@ func replayable(service model.Service, h *model.History) *backtest.Service {
 	}
 	replayed.Provisioned.Replicas = max(1, service.Size.Replicas)
 	for _, slot := range h.Usage {
-		replayed.Samples = append(replayed.Samples, backtest.SlotSample(slot, replayed.Provisioned.Replicas))
+		replayed.Samples = append(replayed.Samples, samplesOf(slot, replayed.Provisioned.Replicas)...)
 	}
 	return replayed
+}
+
+// samplesOf returns samples from which a replay computes the same slot, which is the usage of ten minutes. One sample would hide the peak
+// of CPU, by which requests are sized. So a slot with a peak becomes three: two at its median, and a last minute at its peak.
+func samplesOf(slot recommender.Slot, replicas int64) []backtest.Sample {
+	whole := backtest.SlotSample(slot, replicas)
+	if slot.CPUPeakMillis <= slot.CPUMillis {
+		return []backtest.Sample{whole}
+	}
+	part := func(from, to int64) backtest.Sample {
+		sample := whole
+		sample.Time, sample.Seconds = slot.Start+to, to-from
+		return sample
+	}
+	// A short sample counts for the slot in which it ends, so the last one ends a second before the next slot.
+	peak := part(539, 599)
+	peak.CPUMillis = float64(slot.CPUPeakMillis * replicas)
+	return []backtest.Sample{part(0, 270), part(270, 539), peak}
 }

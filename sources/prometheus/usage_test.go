@@ -142,7 +142,7 @@ func TestHistoryHasPeaksAndStarts(t *testing.T) {
 	t.Parallel()
 	started := time.Now().Truncate(recommender.SlotLength).Add(-70*time.Minute + 10*time.Second)
 	starting := func(w *workload, now time.Time) {
-		w.Started, w.UsedCPU, w.CPULimit, w.ExtraCPUSeconds = started, 0.01, 2, 1.8*min(now.Sub(started).Seconds(), 120)
+		w.Started, w.UsedCPU, w.ExtraCPUSeconds = started, 0.01, 1.8*min(now.Sub(started).Seconds(), 120)
 		if now.Before(started) {
 			w.Replicas = 0
 		}
@@ -193,7 +193,6 @@ func TestHistoryHasTheCPUBeforeAFirstScrape(t *testing.T) {
 	appears := func(age time.Duration) func(*workload) {
 		return func(w *workload) {
 			w.MeasureEvery, w.UsedCPU, w.Started, w.ExtraCPUSeconds = scrape, 0, seen.Add(-age), max(scrape, age).Seconds()
-			w.CPULimit = 2 // peaks are read only for a limit
 			w.At = func(w *workload, now time.Time) {
 				if now.Before(seen) {
 					w.Replicas = 0

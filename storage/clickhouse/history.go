@@ -83,8 +83,8 @@ func Bounded(ctx context.Context) context.Context { return context.WithValue(ctx
 
 // readHistories reads one batch in two rounds of concurrent queries:
 //  1. The first reads usage, sizes, signals, settings and advice.
-//  2. The second completes the slots of usage with throttling and page cache. It also reads what only some services need, such as CPU peaks
-//     and the times at which replicas have started. The results of the first round tell which services those are.
+//  2. The second completes the slots of usage with CPU peaks, throttling and page cache. It also reads what only some services need, such
+//     as the times at which replicas have started. The results of the first round tell which services those are.
 //
 // A prefetch is a shortcut for a single service that has just been OOM-killed. Its usage was read ahead while the kill was being stored,
 // and is complete. If the prefetch can be used (hasWholeUsage), both rounds skip their queries about usage.
@@ -130,14 +130,14 @@ func (db *DB) readHistories(ctx context.Context, h *histories, services []string
 	}
 	// readStarts finds when replicas have started. readOlderStart finds the CPU peaks of the last start before the usage that has been
 	// read. The services are selected before the queries begin, because those change the histories.
-	withOlderStart, withCPUPeaks := h.selectServices(services, needsOlderStart), h.selectServices(services, needsCPUPeaks)
+	withOlderStart := h.selectServices(services, needsOlderStart)
 	withStarts, shortOfCPU := h.selectServices(services, needsStarts), h.selectServices(services, hasCPUIncident)
 	reads.Go(func() error { return db.readStarts(ctx, h, withStarts) })
 	reads.Go(func() error { return db.readOlderStart(ctx, h, withOlderStart) })
 	// CPU may be added for a shortage only if the table that records the cause can be used.
 	reads.Go(func() error { return db.checkCPUCauses(ctx, h, shortOfCPU) })
 	if !hasWholeUsage {
-		reads.Go(func() error { return db.readCPUPeaks(ctx, h, withCPUPeaks) })
+		reads.Go(func() error { return db.readCPUPeaks(ctx, h, services) })
 		reads.Go(func() error { return db.readThrottlingKnown(ctx, h, services) })
 		reads.Go(func() error { return db.readPageCache(ctx, h, services) })
 	}

@@ -5,14 +5,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ClickHouse/ch-go/proto"
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	"github.com/tidemark-project/tidemark/recommender"
-	"github.com/tidemark-project/tidemark/recommender/labelname"
 	"github.com/tidemark-project/tidemark/recommender/reason"
 )
 
@@ -20,10 +18,9 @@ import (
 // A slot's CPU usage is a median. That hides short bursts, such as when a replica starts. So the table service_cpu_peaks has the highest
 // CPU sample of each slot, and whether a replica was starting, which means that it was in its first half hour.
 //
-// Only some services need that table. There are three reads of it, each with a function that selects the services, and each fills another
-// part of a service's history (the input of its recommendation):
+// There are three reads of that table, and each fills another part of a service's history (the input of its recommendation):
 //
-//   - readCPUPeaks, if needsCPUPeaks: the peak of every slot in the window, into History.Usage.
+//   - readCPUPeaks, for every service: the peak of each slot in the window, into History.Usage.
 //   - readOlderStart, if needsOlderStart: the peaks of the last start before the window, into History.OlderStart. A service whose pods
 //     started three weeks ago has no start in the window, but its CPU limit still has to allow for the next one.
 //   - readStarts, if needsStarts: only the times of starts, for the last 90 days, into History.Starts.
@@ -44,13 +41,12 @@ func (db *DB) saveCPUPeaks(ctx context.Context, usage map[string][]recommender.S
 
 // readCPUPeaks sets CPUPeakMillis and Starting in the slots of usage that have already been read into h.
 func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string) error {
-	if len(services) == 0 {
-		return nil
-	}
 	usage := make([][]recommender.Slot, len(services))
 	h.mu.Lock()
 	for i, service := range services {
-		usage[i] = h.history([]byte(service)).Usage
+		if history := h.found[service]; history != nil {
+			usage[i] = history.Usage
+		}
 	}
 	h.mu.Unlock()
 	var (
@@ -66,12 +62,6 @@ func (db *DB) readCPUPeaks(ctx context.Context, h *histories, services []string)
 			slot.Starting = slot.Starting || starting[i] > 0
 		}
 	}, &position, &start, &peak, &starting))
-}
-
-// needsCPUPeaks reports whether the recommender uses the CPU peaks of a service. It does if the service's starts matter, and if a
-// horizontal autoscaler scales the service by CPU.
-func needsCPUPeaks(h *model.History) bool {
-	return needsOlderStart(h) || strings.Contains(h.Labels[labelname.AutoscalerTargets], "cpu")
 }
 
 // needsOlderStart reports whether the service's last start matters even if it was before the window of usage. It does under a CPU limit,

@@ -12,7 +12,7 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-func TestPeaksAndStartsAreReadOnlyUnderACPULimit(t *testing.T) {
+func TestPeaksAndStartsAreReadWithAndWithoutACPULimit(t *testing.T) {
 	testenv.Slow(t)
 	db, now := newTables(t), time.Now()
 	start := now.Add(-30 * time.Minute).Truncate(recommender.SlotLength)
@@ -37,8 +37,9 @@ func TestPeaksAndStartsAreReadOnlyUnderACPULimit(t *testing.T) {
 		}
 		return got
 	}
-	require.Equal(t, []any{int64(10), int64(900), false, int64(250), int64(1500), true}, read("a/limited"))
-	require.Equal(t, []any{int64(10), int64(0), false, int64(250), int64(0), false}, read("a/free"))
+	for _, service := range []string{"a/limited", "a/free"} {
+		require.Equal(t, []any{int64(10), int64(900), false, int64(250), int64(1500), true}, read(service), service)
+	}
 }
 
 func TestLastStartBeforeTheWindowIsRead(t *testing.T) {

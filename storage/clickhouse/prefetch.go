@@ -89,14 +89,6 @@ func (p *usagePrefetch) addTo(h *histories) bool {
 	if p.usage == nil || len(h.discards) > 0 {
 		return false
 	}
-	history := h.history([]byte(p.service))
-	history.Usage = p.usage
-	// Without a prefetch, CPU peaks are read only for services that need them. A prefetch always reads them, as it runs before that need is
-	// known. Remove them again, so that the recommendation is the same either way.
-	if !needsCPUPeaks(history) {
-		for i := range history.Usage {
-			history.Usage[i].CPUPeakMillis, history.Usage[i].Starting = 0, false
-		}
-	}
+	h.history([]byte(p.service)).Usage = p.usage
 	return true
 }

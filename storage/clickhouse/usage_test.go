@@ -37,7 +37,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 	steady := slices.Repeat([]float64{2}, 10)
 	busy := slices.Concat(minutes(slot, "0", cpu, steady...), minutes(slot, "0", memory, 3e9))
 	busySlot := recommender.Slot{
-		Start: slot.Unix(), CPUReplicas: 1, CPUMillis: 2000, CPUTotalMillis: 2000, MemoryReplicas: 1, MemoryBytes: 3e9,
+		Start: slot.Unix(), CPUReplicas: 1, CPUMillis: 2000, CPUTotalMillis: 2000, CPUPeakMillis: 2000, MemoryReplicas: 1, MemoryBytes: 3e9,
 	}
 	with := func(change func(*recommender.Slot)) []recommender.Slot {
 		changed := busySlot
@@ -55,7 +55,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 			slices.Concat(minutes(slot, "0", cpu, make([]float64, 10)...), minutes(slot, "0", memory, 1e6)), with(func(*recommender.Slot) {}),
 		},
 		{"a counter that seemed to reset", minutes(slot, "0", cpu, 16667), with(func(*recommender.Slot) {})},
-		{"one minute that is too high", minutes(slot, "0", cpu, 9000), with(func(*recommender.Slot) {})},
+		{"one minute that is too high", minutes(slot, "0", cpu, 9000), with(func(s *recommender.Slot) { s.CPUPeakMillis = 9_000_000 })},
 		{
 			"no numbers", slices.Concat(
 				minutes(slot, "0", cpu, math.NaN(), math.Inf(1), math.Inf(-1), -5),
@@ -68,17 +68,17 @@ func TestUsageOfOddSamples(t *testing.T) {
 			s.CPUReplicas, s.CPUTotalMillis = 2, 4000
 		})},
 		{"a replica that has just started is busy with itself", minutes(slot, "1", cpu, 8, 8), with(func(s *recommender.Slot) {
-			s.CPUReplicas, s.CPUTotalMillis = 2, 10_000
+			s.CPUReplicas, s.CPUTotalMillis, s.CPUPeakMillis = 2, 10_000, 8000
 		})},
 		{"repeated rows", slices.Concat(busy, minutes(slot, "0", throttled, 5, 7), minutes(slot, "0", throttled, 5, 7)), with(func(s *recommender.Slot) {
-			s.ThrottledSeconds, s.ThrottlingKnown, s.CPUPeakMillis = 12, true, 2000 // throttling shows a limit, so peaks are read
+			s.ThrottledSeconds, s.ThrottlingKnown = 12, true
 		})},
 		{"years from now and long ago", []model.Sample{
 			{Replica: "0", Metric: cpu, Time: time.Date(2099, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
 			{Replica: "0", Metric: cpu, Time: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
 			{Replica: "0", Metric: cpu, Time: time.Date(1901, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
 			{Replica: "0", Metric: cpu, Time: time.Date(1975, 1, 1, 0, 0, 0, 0, time.UTC), Value: 1},
-		}, []recommender.Slot{busySlot, {Start: now.Truncate(recommender.SlotLength).Unix(), CPUReplicas: 1, CPUMillis: 1000, CPUTotalMillis: 1000}}},
+		}, []recommender.Slot{busySlot, {Start: now.Truncate(recommender.SlotLength).Unix(), CPUReplicas: 1, CPUMillis: 1000, CPUTotalMillis: 1000, CPUPeakMillis: 1000}}},
 	}
 
 	db := newTables(t)
@@ -250,9 +250,6 @@ func naiveUsage(samples []model.Sample) []recommender.Slot {
 	}
 	for _, slot := range slots {
 		slot.ThrottlingKnown = slot.ThrottlingKnown || throttled
-		if !throttled { // nothing shows a limit
-			slot.CPUPeakMillis = 0
-		}
 	}
 	var usage []recommender.Slot
 	for _, slot := range slots {

@@ -22,7 +22,7 @@ func differences(r, other *row) map[string]interval {
 		return found
 	}
 	for _, m := range measures {
-		if m.ofService == nil || m.of(r) == nil || m.of(other) == nil {
+		if m.ofService == nil || !m.appliesTo(r) || !m.appliesTo(other) {
 			continue
 		}
 		random, drawn := rand.New(rand.NewPCG(1, 1)), make([]float64, resamples)

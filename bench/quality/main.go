@@ -152,8 +152,6 @@ func playEqualTime(ctx context.Context, r recording, ratio, minutes float64) (*r
 			low = middle + 1
 		}
 	}
-	// The setting was chosen for memory alone, so its CPU says nothing about VPA.
-	found.CPUSlack, found.CPUShortMinutes = nil, nil
 	return found, nil
 }
 

@@ -40,13 +40,20 @@ var measures = []measure{
 	{"Idle memory limit", "mem_limit_slack", "%.1f %%", 100, func(r *row) *float64 { return r.MemoryLimitSlack }, nil},
 }
 
-// text returns the value of a row, or "" if the resource was not recorded.
+// appliesTo reports whether a row has a value that is worth showing.
+func (m measure) appliesTo(r *row) bool {
+	if r.Recommender == equalTimeKind && strings.HasPrefix(m.key, "cpu_") {
+		return false // That setting was chosen for memory alone, so its CPU says nothing about VPA.
+	}
+	return m.of(r) != nil
+}
+
+// text returns the value of a row, or "" if it has none.
 func (m measure) text(r *row) string {
-	value := m.of(r)
-	if value == nil {
+	if !m.appliesTo(r) {
 		return ""
 	}
-	return fmt.Sprintf(m.format, m.factor**value)
+	return fmt.Sprintf(m.format, m.factor**m.of(r))
 }
 
 // printProfilesHeader begins the Markdown table of docs/reference/evidence.md, to which printProfiles adds.

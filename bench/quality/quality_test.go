@@ -124,6 +124,19 @@ func TestVPAAtEqualTimeIsTheMostCarefulThatIsAboveItsRequestForAsLong(t *testing
 	require.Equal(t, "vpa p50 x1.00 in place", boldest.Name, "no setting is above its request for more than a day in a day")
 }
 
+func TestWholeRunShowsOnlyTheMemoryOfVPAAtEqualTime(t *testing.T) {
+	var usage strings.Builder
+	usage.WriteString("service,ts_unix,cpu_cores,mem_bytes\n")
+	for i := range 2 * 288 {
+		fmt.Fprintf(&usage, "a,%d,1,1Gi\n", 300*(i+1))
+	}
+	folder := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(folder, "steady.csv.gz"), []byte(usage.String()), 0o600))
+	var out bytes.Buffer
+	require.NoError(t, run(t.Context(), &out, options{traces: folder, recordings: []string{"steady"}}))
+	require.Regexp(t, `\| VPA at equal time \(.*\) \| \| [\d.]+ % \| \| `, out.String())
+}
+
 // A recording without memory is compared by CPU alone.
 func TestSmallRecording(t *testing.T) {
 	var usage strings.Builder

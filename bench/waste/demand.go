@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,14 +25,17 @@ type recordings struct {
 	services []series // CPU, in steps of a minute; the jobs if there are none
 }
 
-// readRecordings reads a folder, and returns nil if its name is empty.
-func readRecordings(folder string) (*recordings, error) {
+// readRecordings reads a folder, and returns nil if its name is empty. If only names a recording, all demand comes from that one.
+func readRecordings(folder, only string) (*recordings, error) {
 	if folder == "" {
 		return nil, nil
 	}
-	jobs, err := readSeries(filepath.Join(folder, "google2011-jobs.csv.gz"))
+	jobs, err := readSeries(filepath.Join(folder, cmp.Or(only, "google2011-jobs")+".csv.gz"))
 	if err != nil {
 		return nil, fmt.Errorf("%w: docs/reference/evidence.md says where to get the recordings", err)
+	}
+	if only != "" {
+		return &recordings{jobs, jobs}, nil
 	}
 	r := &recordings{jobs: jobs}
 	for _, name := range []string{"microsoft.csv.gz", "smd.csv.gz"} {

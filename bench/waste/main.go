@@ -22,6 +22,7 @@ import (
 type options struct {
 	seed, seeds uint64
 	traces, out string
+	recording   string
 	scan        string
 	containers  bool
 	workloads   []string // empty for all
@@ -32,6 +33,7 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the first fleet")
 	flag.Uint64Var(&o.seeds, "seeds", 1, "number of fleets")
 	flag.StringVar(&o.traces, "traces", "", "folder of recorded usage; without it, demand is drawn")
+	flag.StringVar(&o.recording, "recording", "", "take all demand from this recording in that folder, such as google2011-month")
 	flag.StringVar(&o.out, "out", "", "file for the results, as JSON")
 	flag.BoolVar(&o.containers, "containers", false, "print a row for each container too")
 	flag.Func("workloads", "play only these of each fleet, such as images,consumer", func(names string) error {
@@ -51,7 +53,10 @@ func run(stdout io.Writer, o options) error {
 	if o.seeds == 0 {
 		return errors.New("--seeds must be 1 or more")
 	}
-	recorded, err := readRecordings(o.traces)
+	if o.recording != "" && o.traces == "" {
+		return errors.New("--recording needs the folder of the recordings: TRACES=DIR")
+	}
+	recorded, err := readRecordings(o.traces, o.recording)
 	if err != nil {
 		return err
 	}

@@ -236,7 +236,7 @@ func TestRecordingsChangeOnlyTheDemand(t *testing.T) {
 		fmt.Fprintf(&rows, "job,%d,%d,%d\n", timeOf(minute).Unix(), 2+2*(minute/hour%2), gi)
 	}
 	require.NoError(t, os.WriteFile(filepath.Join(folder, "google2011-jobs.csv.gz"), []byte(rows.String()), 0o600))
-	recorded, err := readRecordings(folder)
+	recorded, err := readRecordings(folder, "")
 	require.NoError(t, err)
 	fleet := drawFleet(1, recorded)
 	for i, w := range drawFleet(1, nil) {
@@ -244,4 +244,10 @@ func TestRecordingsChangeOnlyTheDemand(t *testing.T) {
 		assert.Equal(t, w.hpa, fleet[i].hpa, w.name)
 	}
 	assert.Equal(t, []float64{0.5, 1}, fleet[0].load[hour-1:hour+1])
+
+	require.NoError(t, os.Rename(filepath.Join(folder, "google2011-jobs.csv.gz"), filepath.Join(folder, "other.csv.gz")))
+	other, err := readRecordings(folder, "other")
+	require.NoError(t, err)
+	assert.Equal(t, recorded, other)
+	require.ErrorContains(t, run(io.Discard, options{seeds: 1, recording: "other"}), "TRACES=DIR")
 }

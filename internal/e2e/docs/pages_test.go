@@ -58,14 +58,20 @@ func TestREADMEHasTheFiguresOfTheEvidence(t *testing.T) {
 	evidence := strings.Join(strings.Fields(doctest.Read(t, "docs/reference/evidence.md")), " ")
 	var measured []string
 	for _, pattern := range []string{
-		`All but databases\*\* \|[^|]+\| (\d+) %`,
-		`All but databases\*\* \|(?:[^|]+\|){3} (\d+) %`,
-		`All but databases\*\* \|(?:[^|]+\|){2} (\d+) %`,
+		`\| Tidemark \| (\d+) %`,
+		`\| VPA \| (\d+) % \|`,
+		`\| Tidemark, with its advice \| (\d+) %`,
+		`\| VPA, with the same edits \| (\d+) %`,
 		`\| Tidemark \|(?:[^|]+\|){3} ([\d.]+), [\d.]+ s \|`,
 		`\| VPA \|(?:[^|]+\|){3} ([\d.]+), [\d.]+ s \|`,
 		`For 60 workloads, Tidemark takes .*? VPA ([\d.]+) cores`,
 		`For 60 workloads, Tidemark takes ([\d.]+) cores`,
+		`outside HPAs and DaemonSets\*\* \|[^|]+\| \d+/(\d+) %`,
+		`outside HPAs and DaemonSets\*\* \|[^|]+\| (\d+)/`,
+		`outside HPAs and DaemonSets\*\* \|(?:[^|]+\|){3} [\d.]+/[\d.]+/([\d.]+) `,
+		`outside HPAs and DaemonSets\*\* \|(?:[^|]+\|){3} [\d.]+/([\d.]+)/`,
 		"`google2011-jobs` \\| VPA \\|.*?`balanced` \\|[^|]+\\| \\**([\\d.]+) %",
+		"`google2011-jobs` \\| VPA \\|.*?VPA at equal time[^|]+\\| \\| ([\\d.]+) %",
 		"`google2011-jobs` \\| VPA \\|[^|]+\\| ([\\d.]+) %",
 	} {
 		found := matches(pattern, evidence)

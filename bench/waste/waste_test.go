@@ -146,7 +146,7 @@ func TestMinutesAreThoseOfAnAveragePod(t *testing.T) {
 }
 
 func TestCarefulSizingCoversASidecarOfFewerReplicas(t *testing.T) {
-	for _, name := range []string{"search", "api", "payments"} {
+	for _, name := range []string{"storefront", "profile", "search"} {
 		careful := contender{parts: sizeCarefully}.play(drawn(1, name))
 		assert.Less(t, outcomeOf(careful, careful, 1).ShortMinutes, 0.02*day, "%s has a request above the 98th percentile", name)
 	}

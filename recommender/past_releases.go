@@ -3,6 +3,7 @@ package recommender
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"sort"
 	"time"
@@ -108,7 +109,7 @@ type RolledBackPeriod struct {
 	// OthersBytes is the highest ShortBytes or UsedBytes of the releases of that time that were not rolled back. Memory usage up to this
 	// amount still counts.
 	OthersBytes int64
-	// IsAlone says that no such release ran, so that the CPU usage is that of the rolled-back release too.
+	// IsAlone says that no such release ran except during a rollout, so that the CPU usage is that of the rolled-back release too.
 	IsAlone bool
 }
 
@@ -141,17 +142,20 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 				blamed = r
 			}
 		}
-		if blamed == nil || (blamed.ShortBytes == 0 && !areAllAbandoned) {
+		isAlone := areAllAbandoned || log.isRolloutOfAbandoned(h.Releases, i)
+		if blamed == nil || (blamed.ShortBytes == 0 && !isAlone) {
 			continue
 		}
 		before := h.changeAt(blamed.begin.Add(-resizeTime))
 		period := abandonedPeriod{release: blamed, capacityBefore: before.capacity(size.Memory)}
-		period.From, period.To, period.IsAlone = report.Time, h.Releases[i+1].Time, areAllAbandoned
+		period.From, period.To, period.IsAlone = report.Time, h.Releases[i+1].Time, isAlone
 		if blamed.ShortBytes > 0 {
 			// It is known which release had which shortage. So the period can be widened, to cover pods that had just started or were
 			// terminating.
 			period.From, period.To = period.From.Add(-resizeTime), period.To.Add(resizeTime)
 			period.OthersBytes = log.highestNeed(h.releasesBetween(period.From, period.To), h.releasesBetween(blamed.begin, h.Releases[last].Time))
+		} else if !areAllAbandoned {
+			period.capacityBefore = math.MaxInt64 // Only the usage of a rollout is attributed. A kill may be that of either release.
 		} else if i > 0 && slices.ContainsFunc(h.Releases[i-1].Releases, log.isNotAbandoned) {
 			// A kill in the first seconds may be that of a terminating pod of the previous release.
 			period.From = period.From.Add(terminationTime)
@@ -159,6 +163,13 @@ func (log releaseLog) findAbandonedPeriods(h *History) (periods []abandonedPerio
 		periods = append(periods, period)
 	}
 	return periods
+}
+
+// isRolloutOfAbandoned reports whether the report at an index, which is not the last, is a short rollout to or from a time in which only
+// abandoned releases ran. Its slots have the peaks of those releases too, and a single such slot would keep the size up.
+func (log releaseLog) isRolloutOfAbandoned(reports []RunningReleases, i int) bool {
+	hasOnlyAbandoned := func(report RunningReleases) bool { return !slices.ContainsFunc(report.Releases, log.isNotAbandoned) }
+	return reports[i+1].Time.Sub(reports[i].Time) <= rolloutTime && slices.ContainsFunc(reports[max(0, i-1):i+2], hasOnlyAbandoned)
 }
 
 func (log releaseLog) isNotAbandoned(r Release) bool { return log[r.Name].rolledBack.IsZero() }

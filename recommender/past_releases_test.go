@@ -155,6 +155,25 @@ func TestRollbackEndsAPeakOnlyIfItIsKnownWhoseThatWas(t *testing.T) {
 	require.Equal(t, 4*gib, targetAfter("a", "b"), "the earlier release may have had that peak")
 }
 
+func TestRollbackEndsThePeaksOfTheRolloutsButNotTheirKills(t *testing.T) {
+	c := newDatabase(4096, 300, 0)
+	c.Releases = newWebService().Releases
+	begin := c.Now.Truncate(slot)
+	for _, running := range [][]string{{"a", "b"}, {"b"}, {"b", "a"}} {
+		c.run(running...)
+		c.idle(12 * time.Minute)
+	}
+	for i := range c.Since(begin) {
+		c.Since(begin)[i].MemoryBytes = 3500 * mib
+	}
+	killed := c.Now
+	c.run("a")
+	require.Less(t, c.decide().Recommended.MemoryBytes, gib, reasons(c.decide()))
+
+	c.Signals = []recommender.Signal{{Time: killed, Kill: true, MemoryBytes: 4 * gib}}
+	require.Equal(t, 4*gib, c.decide().KilledMemoryBytes)
+}
+
 func TestEarlierReleaseNeedsOnlyWhatItsOwnKillsAskFor(t *testing.T) {
 	c := newWebService()
 	c.run("a", "b")

@@ -826,7 +826,8 @@ func (x *PricedResources) GetMonthlyWorth() float64 {
 type ServiceSummary struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Recommendation *Recommendation        `protobuf:"bytes,1,opt,name=recommendation,proto3" json:"recommendation,omitempty"`
-	// The most that a replica used in ten minutes of the last 8 days, or of the request's `period`.
+	// The most that a replica used in ten minutes of the last 8 days, or of the request's `period`. What only a rolled-back release has
+	// used does not count.
 	Peak      *Size     `protobuf:"bytes,2,opt,name=peak,proto3" json:"peak,omitempty"`
 	Attention Attention `protobuf:"varint,3,opt,name=attention,proto3,enum=tidemark.v1.Attention" json:"attention,omitempty"`
 	// When a replica last ran out of memory, if within 8 days.

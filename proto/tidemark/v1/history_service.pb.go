@@ -175,7 +175,9 @@ type GetHistoryResponse struct {
 	// How much memory its engine was configured to use. Begins with the setting that was in force at `start_time`, if there was one.
 	Settings []*SettingPoint `protobuf:"bytes,9,rep,name=settings,proto3" json:"settings,omitempty"`
 	// The holds and pins that were made or in force in the period.
-	Overrides     []*Override `protobuf:"bytes,10,rep,name=overrides,proto3" json:"overrides,omitempty"`
+	Overrides []*Override `protobuf:"bytes,10,rep,name=overrides,proto3" json:"overrides,omitempty"`
+	// The raises that reached only the replicas of one release, and so are not in `sizes`.
+	ReleaseRaises []*ReleaseRaise `protobuf:"bytes,11,rep,name=release_raises,json=releaseRaises,proto3" json:"release_raises,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -280,6 +282,112 @@ func (x *GetHistoryResponse) GetOverrides() []*Override {
 	return nil
 }
 
+func (x *GetHistoryResponse) GetReleaseRaises() []*ReleaseRaise {
+	if x != nil {
+		return x.ReleaseRaises
+	}
+	return nil
+}
+
+// ReleaseRaise is a raise of memory that only the replicas of one release have got, as in a canary or a stuck rollout. The size of the
+// service stays that of the other replicas.
+type ReleaseRaise struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// As in the label "tidemark.dev/releases".
+	Release string `protobuf:"bytes,2,opt,name=release,proto3" json:"release,omitempty"`
+	// When a source first saw the raise.
+	ChangeTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`
+	// The memory limit before and after, or the request if there is no limit.
+	FromBytes int64 `protobuf:"varint,4,opt,name=from_bytes,json=fromBytes,proto3" json:"from_bytes,omitempty"`
+	ToBytes   int64 `protobuf:"varint,5,opt,name=to_bytes,json=toBytes,proto3" json:"to_bytes,omitempty"`
+	// AUTHOR_TIDEMARK if a recommendation had asked for that much.
+	Author Author `protobuf:"varint,6,opt,name=author,proto3,enum=tidemark.v1.Author" json:"author,omitempty"`
+	// What has changed and why, for people.
+	Sentence      string `protobuf:"bytes,7,opt,name=sentence,proto3" json:"sentence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseRaise) Reset() {
+	*x = ReleaseRaise{}
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseRaise) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseRaise) ProtoMessage() {}
+
+func (x *ReleaseRaise) ProtoReflect() protoreflect.Message {
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseRaise.ProtoReflect.Descriptor instead.
+func (*ReleaseRaise) Descriptor() ([]byte, []int) {
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ReleaseRaise) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *ReleaseRaise) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *ReleaseRaise) GetChangeTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ChangeTime
+	}
+	return nil
+}
+
+func (x *ReleaseRaise) GetFromBytes() int64 {
+	if x != nil {
+		return x.FromBytes
+	}
+	return 0
+}
+
+func (x *ReleaseRaise) GetToBytes() int64 {
+	if x != nil {
+		return x.ToBytes
+	}
+	return 0
+}
+
+func (x *ReleaseRaise) GetAuthor() Author {
+	if x != nil {
+		return x.Author
+	}
+	return Author_AUTHOR_UNSPECIFIED
+}
+
+func (x *ReleaseRaise) GetSentence() string {
+	if x != nil {
+		return x.Sentence
+	}
+	return ""
+}
+
 // UsagePoint is the highest usage of the busiest replica within an interval. What was not measured is absent. In periods
 // over 6 hours, CPU is the highest ten-minute median, which is what recommendations go by.
 type UsagePoint struct {
@@ -300,7 +408,7 @@ type UsagePoint struct {
 
 func (x *UsagePoint) Reset() {
 	*x = UsagePoint{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[2]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -312,7 +420,7 @@ func (x *UsagePoint) String() string {
 func (*UsagePoint) ProtoMessage() {}
 
 func (x *UsagePoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[2]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -325,7 +433,7 @@ func (x *UsagePoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsagePoint.ProtoReflect.Descriptor instead.
 func (*UsagePoint) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{2}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *UsagePoint) GetStartTime() *timestamppb.Timestamp {
@@ -383,7 +491,7 @@ type SettingPoint struct {
 
 func (x *SettingPoint) Reset() {
 	*x = SettingPoint{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -395,7 +503,7 @@ func (x *SettingPoint) String() string {
 func (*SettingPoint) ProtoMessage() {}
 
 func (x *SettingPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[3]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -408,7 +516,7 @@ func (x *SettingPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingPoint.ProtoReflect.Descriptor instead.
 func (*SettingPoint) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{3}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SettingPoint) GetChangeTime() *timestamppb.Timestamp {
@@ -456,7 +564,7 @@ type SizePoint struct {
 
 func (x *SizePoint) Reset() {
 	*x = SizePoint{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -468,7 +576,7 @@ func (x *SizePoint) String() string {
 func (*SizePoint) ProtoMessage() {}
 
 func (x *SizePoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[4]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -481,7 +589,7 @@ func (x *SizePoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SizePoint.ProtoReflect.Descriptor instead.
 func (*SizePoint) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{4}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SizePoint) GetChangeTime() *timestamppb.Timestamp {
@@ -554,7 +662,7 @@ type ResourceChange struct {
 
 func (x *ResourceChange) Reset() {
 	*x = ResourceChange{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -566,7 +674,7 @@ func (x *ResourceChange) String() string {
 func (*ResourceChange) ProtoMessage() {}
 
 func (x *ResourceChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[5]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -579,7 +687,7 @@ func (x *ResourceChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResourceChange.ProtoReflect.Descriptor instead.
 func (*ResourceChange) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{5}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ResourceChange) GetResource() string {
@@ -626,7 +734,7 @@ type PastRecommendation struct {
 
 func (x *PastRecommendation) Reset() {
 	*x = PastRecommendation{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -638,7 +746,7 @@ func (x *PastRecommendation) String() string {
 func (*PastRecommendation) ProtoMessage() {}
 
 func (x *PastRecommendation) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[6]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -651,7 +759,7 @@ func (x *PastRecommendation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastRecommendation.ProtoReflect.Descriptor instead.
 func (*PastRecommendation) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{6}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PastRecommendation) GetService() string {
@@ -741,7 +849,7 @@ type Signal struct {
 
 func (x *Signal) Reset() {
 	*x = Signal{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -753,7 +861,7 @@ func (x *Signal) String() string {
 func (*Signal) ProtoMessage() {}
 
 func (x *Signal) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[7]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -766,7 +874,7 @@ func (x *Signal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Signal.ProtoReflect.Descriptor instead.
 func (*Signal) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{7}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Signal) GetSignalTime() *timestamppb.Timestamp {
@@ -815,7 +923,7 @@ type ListChangesRequest struct {
 
 func (x *ListChangesRequest) Reset() {
 	*x = ListChangesRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +935,7 @@ func (x *ListChangesRequest) String() string {
 func (*ListChangesRequest) ProtoMessage() {}
 
 func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[8]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +948,7 @@ func (x *ListChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesRequest.ProtoReflect.Descriptor instead.
 func (*ListChangesRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{8}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListChangesRequest) GetPageSize() int32 {
@@ -863,7 +971,7 @@ type ListChangesResponse struct {
 
 func (x *ListChangesResponse) Reset() {
 	*x = ListChangesResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -875,7 +983,7 @@ func (x *ListChangesResponse) String() string {
 func (*ListChangesResponse) ProtoMessage() {}
 
 func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[9]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -888,7 +996,7 @@ func (x *ListChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChangesResponse.ProtoReflect.Descriptor instead.
 func (*ListChangesResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{9}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListChangesResponse) GetChanges() []*PastRecommendation {
@@ -924,7 +1032,7 @@ type SimulateRequest struct {
 
 func (x *SimulateRequest) Reset() {
 	*x = SimulateRequest{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1044,7 @@ func (x *SimulateRequest) String() string {
 func (*SimulateRequest) ProtoMessage() {}
 
 func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[10]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1057,7 @@ func (x *SimulateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateRequest.ProtoReflect.Descriptor instead.
 func (*SimulateRequest) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{10}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SimulateRequest) GetService() string {
@@ -1029,7 +1137,7 @@ type SimulateResponse struct {
 
 func (x *SimulateResponse) Reset() {
 	*x = SimulateResponse{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1149,7 @@ func (x *SimulateResponse) String() string {
 func (*SimulateResponse) ProtoMessage() {}
 
 func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[11]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1162,7 @@ func (x *SimulateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateResponse.ProtoReflect.Descriptor instead.
 func (*SimulateResponse) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{11}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SimulateResponse) GetSizes() []*SizePoint {
@@ -1117,7 +1225,7 @@ type Score struct {
 
 func (x *Score) Reset() {
 	*x = Score{}
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1129,7 +1237,7 @@ func (x *Score) String() string {
 func (*Score) ProtoMessage() {}
 
 func (x *Score) ProtoReflect() protoreflect.Message {
-	mi := &file_tidemark_v1_history_service_proto_msgTypes[12]
+	mi := &file_tidemark_v1_history_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1142,7 +1250,7 @@ func (x *Score) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Score.ProtoReflect.Descriptor instead.
 func (*Score) Descriptor() ([]byte, []int) {
-	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{12}
+	return file_tidemark_v1_history_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Score) GetCpuIdleShare() float64 {
@@ -1198,7 +1306,7 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x11\xbaH\x0e\xaa\x01\v\"\x05\b\x80\xce\xda\x032\x02\b<R\x06period\x125\n" +
 	"\bend_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x12&\n" +
 	"\n" +
-	"max_points\x18\x04 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\tmaxPoints\"\x99\x04\n" +
+	"max_points\x18\x04 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\tmaxPoints\"\xdb\x04\n" +
 	"\x12GetHistoryResponse\x129\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x125\n" +
@@ -1211,7 +1319,18 @@ const file_tidemark_v1_history_service_proto_rawDesc = "" +
 	"\athinned\x18\b \x01(\bR\athinned\x125\n" +
 	"\bsettings\x18\t \x03(\v2\x19.tidemark.v1.SettingPointR\bsettings\x123\n" +
 	"\toverrides\x18\n" +
-	" \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\"\xd2\x02\n" +
+	" \x03(\v2\x15.tidemark.v1.OverrideR\toverrides\x12@\n" +
+	"\x0erelease_raises\x18\v \x03(\v2\x19.tidemark.v1.ReleaseRaiseR\rreleaseRaises\"\x82\x02\n" +
+	"\fReleaseRaise\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x18\n" +
+	"\arelease\x18\x02 \x01(\tR\arelease\x12;\n" +
+	"\vchange_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"changeTime\x12\x1d\n" +
+	"\n" +
+	"from_bytes\x18\x04 \x01(\x03R\tfromBytes\x12\x19\n" +
+	"\bto_bytes\x18\x05 \x01(\x03R\atoBytes\x12+\n" +
+	"\x06author\x18\x06 \x01(\x0e2\x13.tidemark.v1.AuthorR\x06author\x12\x1a\n" +
+	"\bsentence\x18\a \x01(\tR\bsentence\"\xd2\x02\n" +
 	"\n" +
 	"UsagePoint\x129\n" +
 	"\n" +
@@ -1327,84 +1446,88 @@ func file_tidemark_v1_history_service_proto_rawDescGZIP() []byte {
 }
 
 var file_tidemark_v1_history_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_tidemark_v1_history_service_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_tidemark_v1_history_service_proto_goTypes = []any{
 	(Author)(0),                   // 0: tidemark.v1.Author
 	(*GetHistoryRequest)(nil),     // 1: tidemark.v1.GetHistoryRequest
 	(*GetHistoryResponse)(nil),    // 2: tidemark.v1.GetHistoryResponse
-	(*UsagePoint)(nil),            // 3: tidemark.v1.UsagePoint
-	(*SettingPoint)(nil),          // 4: tidemark.v1.SettingPoint
-	(*SizePoint)(nil),             // 5: tidemark.v1.SizePoint
-	(*ResourceChange)(nil),        // 6: tidemark.v1.ResourceChange
-	(*PastRecommendation)(nil),    // 7: tidemark.v1.PastRecommendation
-	(*Signal)(nil),                // 8: tidemark.v1.Signal
-	(*ListChangesRequest)(nil),    // 9: tidemark.v1.ListChangesRequest
-	(*ListChangesResponse)(nil),   // 10: tidemark.v1.ListChangesResponse
-	(*SimulateRequest)(nil),       // 11: tidemark.v1.SimulateRequest
-	(*SimulateResponse)(nil),      // 12: tidemark.v1.SimulateResponse
-	(*Score)(nil),                 // 13: tidemark.v1.Score
-	(*durationpb.Duration)(nil),   // 14: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil), // 15: google.protobuf.Timestamp
-	(*ScalingReport)(nil),         // 16: tidemark.v1.ScalingReport
-	(*Override)(nil),              // 17: tidemark.v1.Override
-	(*Size)(nil),                  // 18: tidemark.v1.Size
-	(*Limits)(nil),                // 19: tidemark.v1.Limits
-	(*Cpu)(nil),                   // 20: tidemark.v1.Cpu
-	(SizeOrigin)(0),               // 21: tidemark.v1.SizeOrigin
-	(*Reason)(nil),                // 22: tidemark.v1.Reason
-	(*LastingCpu)(nil),            // 23: tidemark.v1.LastingCpu
-	(*Summary)(nil),               // 24: tidemark.v1.Summary
+	(*ReleaseRaise)(nil),          // 3: tidemark.v1.ReleaseRaise
+	(*UsagePoint)(nil),            // 4: tidemark.v1.UsagePoint
+	(*SettingPoint)(nil),          // 5: tidemark.v1.SettingPoint
+	(*SizePoint)(nil),             // 6: tidemark.v1.SizePoint
+	(*ResourceChange)(nil),        // 7: tidemark.v1.ResourceChange
+	(*PastRecommendation)(nil),    // 8: tidemark.v1.PastRecommendation
+	(*Signal)(nil),                // 9: tidemark.v1.Signal
+	(*ListChangesRequest)(nil),    // 10: tidemark.v1.ListChangesRequest
+	(*ListChangesResponse)(nil),   // 11: tidemark.v1.ListChangesResponse
+	(*SimulateRequest)(nil),       // 12: tidemark.v1.SimulateRequest
+	(*SimulateResponse)(nil),      // 13: tidemark.v1.SimulateResponse
+	(*Score)(nil),                 // 14: tidemark.v1.Score
+	(*durationpb.Duration)(nil),   // 15: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil), // 16: google.protobuf.Timestamp
+	(*ScalingReport)(nil),         // 17: tidemark.v1.ScalingReport
+	(*Override)(nil),              // 18: tidemark.v1.Override
+	(*Size)(nil),                  // 19: tidemark.v1.Size
+	(*Limits)(nil),                // 20: tidemark.v1.Limits
+	(*Cpu)(nil),                   // 21: tidemark.v1.Cpu
+	(SizeOrigin)(0),               // 22: tidemark.v1.SizeOrigin
+	(*Reason)(nil),                // 23: tidemark.v1.Reason
+	(*LastingCpu)(nil),            // 24: tidemark.v1.LastingCpu
+	(*Summary)(nil),               // 25: tidemark.v1.Summary
 }
 var file_tidemark_v1_history_service_proto_depIdxs = []int32{
-	14, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
-	15, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
-	15, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
-	15, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
-	3,  // 4: tidemark.v1.GetHistoryResponse.usage:type_name -> tidemark.v1.UsagePoint
-	5,  // 5: tidemark.v1.GetHistoryResponse.sizes:type_name -> tidemark.v1.SizePoint
-	7,  // 6: tidemark.v1.GetHistoryResponse.recommendations:type_name -> tidemark.v1.PastRecommendation
-	8,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
-	16, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
-	4,  // 9: tidemark.v1.GetHistoryResponse.settings:type_name -> tidemark.v1.SettingPoint
-	17, // 10: tidemark.v1.GetHistoryResponse.overrides:type_name -> tidemark.v1.Override
-	15, // 11: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
-	15, // 12: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
-	15, // 13: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
-	18, // 14: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
-	19, // 15: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
-	20, // 16: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
-	21, // 17: tidemark.v1.SizePoint.origin:type_name -> tidemark.v1.SizeOrigin
-	6,  // 18: tidemark.v1.SizePoint.changes:type_name -> tidemark.v1.ResourceChange
-	0,  // 19: tidemark.v1.ResourceChange.author:type_name -> tidemark.v1.Author
-	15, // 20: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
-	18, // 21: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
-	18, // 22: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
-	18, // 23: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
-	22, // 24: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
-	19, // 25: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
-	23, // 26: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
-	24, // 27: tidemark.v1.PastRecommendation.summary:type_name -> tidemark.v1.Summary
-	15, // 28: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
-	7,  // 29: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
-	7,  // 30: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
-	14, // 31: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
-	5,  // 32: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
-	15, // 33: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
-	15, // 34: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
-	13, // 35: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
-	13, // 36: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
-	13, // 37: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
-	1,  // 38: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
-	9,  // 39: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
-	11, // 40: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
-	2,  // 41: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
-	10, // 42: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
-	12, // 43: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
-	41, // [41:44] is the sub-list for method output_type
-	38, // [38:41] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	15, // 0: tidemark.v1.GetHistoryRequest.period:type_name -> google.protobuf.Duration
+	16, // 1: tidemark.v1.GetHistoryRequest.end_time:type_name -> google.protobuf.Timestamp
+	16, // 2: tidemark.v1.GetHistoryResponse.start_time:type_name -> google.protobuf.Timestamp
+	16, // 3: tidemark.v1.GetHistoryResponse.end_time:type_name -> google.protobuf.Timestamp
+	4,  // 4: tidemark.v1.GetHistoryResponse.usage:type_name -> tidemark.v1.UsagePoint
+	6,  // 5: tidemark.v1.GetHistoryResponse.sizes:type_name -> tidemark.v1.SizePoint
+	8,  // 6: tidemark.v1.GetHistoryResponse.recommendations:type_name -> tidemark.v1.PastRecommendation
+	9,  // 7: tidemark.v1.GetHistoryResponse.signals:type_name -> tidemark.v1.Signal
+	17, // 8: tidemark.v1.GetHistoryResponse.reports:type_name -> tidemark.v1.ScalingReport
+	5,  // 9: tidemark.v1.GetHistoryResponse.settings:type_name -> tidemark.v1.SettingPoint
+	18, // 10: tidemark.v1.GetHistoryResponse.overrides:type_name -> tidemark.v1.Override
+	3,  // 11: tidemark.v1.GetHistoryResponse.release_raises:type_name -> tidemark.v1.ReleaseRaise
+	16, // 12: tidemark.v1.ReleaseRaise.change_time:type_name -> google.protobuf.Timestamp
+	0,  // 13: tidemark.v1.ReleaseRaise.author:type_name -> tidemark.v1.Author
+	16, // 14: tidemark.v1.UsagePoint.start_time:type_name -> google.protobuf.Timestamp
+	16, // 15: tidemark.v1.SettingPoint.change_time:type_name -> google.protobuf.Timestamp
+	16, // 16: tidemark.v1.SizePoint.change_time:type_name -> google.protobuf.Timestamp
+	19, // 17: tidemark.v1.SizePoint.size:type_name -> tidemark.v1.Size
+	20, // 18: tidemark.v1.SizePoint.limits:type_name -> tidemark.v1.Limits
+	21, // 19: tidemark.v1.SizePoint.lasting_cpu:type_name -> tidemark.v1.Cpu
+	22, // 20: tidemark.v1.SizePoint.origin:type_name -> tidemark.v1.SizeOrigin
+	7,  // 21: tidemark.v1.SizePoint.changes:type_name -> tidemark.v1.ResourceChange
+	0,  // 22: tidemark.v1.ResourceChange.author:type_name -> tidemark.v1.Author
+	16, // 23: tidemark.v1.PastRecommendation.change_time:type_name -> google.protobuf.Timestamp
+	19, // 24: tidemark.v1.PastRecommendation.current:type_name -> tidemark.v1.Size
+	19, // 25: tidemark.v1.PastRecommendation.recommended:type_name -> tidemark.v1.Size
+	19, // 26: tidemark.v1.PastRecommendation.target:type_name -> tidemark.v1.Size
+	23, // 27: tidemark.v1.PastRecommendation.reasons:type_name -> tidemark.v1.Reason
+	20, // 28: tidemark.v1.PastRecommendation.recommended_limits:type_name -> tidemark.v1.Limits
+	24, // 29: tidemark.v1.PastRecommendation.lasting_cpu:type_name -> tidemark.v1.LastingCpu
+	25, // 30: tidemark.v1.PastRecommendation.summary:type_name -> tidemark.v1.Summary
+	16, // 31: tidemark.v1.Signal.signal_time:type_name -> google.protobuf.Timestamp
+	8,  // 32: tidemark.v1.ListChangesResponse.changes:type_name -> tidemark.v1.PastRecommendation
+	8,  // 33: tidemark.v1.ListChangesResponse.applied:type_name -> tidemark.v1.PastRecommendation
+	15, // 34: tidemark.v1.SimulateRequest.period:type_name -> google.protobuf.Duration
+	6,  // 35: tidemark.v1.SimulateResponse.sizes:type_name -> tidemark.v1.SizePoint
+	16, // 36: tidemark.v1.SimulateResponse.start_time:type_name -> google.protobuf.Timestamp
+	16, // 37: tidemark.v1.SimulateResponse.end_time:type_name -> google.protobuf.Timestamp
+	14, // 38: tidemark.v1.SimulateResponse.simulated:type_name -> tidemark.v1.Score
+	14, // 39: tidemark.v1.SimulateResponse.baseline:type_name -> tidemark.v1.Score
+	14, // 40: tidemark.v1.SimulateResponse.actual:type_name -> tidemark.v1.Score
+	1,  // 41: tidemark.v1.HistoryService.GetHistory:input_type -> tidemark.v1.GetHistoryRequest
+	10, // 42: tidemark.v1.HistoryService.ListChanges:input_type -> tidemark.v1.ListChangesRequest
+	12, // 43: tidemark.v1.HistoryService.Simulate:input_type -> tidemark.v1.SimulateRequest
+	2,  // 44: tidemark.v1.HistoryService.GetHistory:output_type -> tidemark.v1.GetHistoryResponse
+	11, // 45: tidemark.v1.HistoryService.ListChanges:output_type -> tidemark.v1.ListChangesResponse
+	13, // 46: tidemark.v1.HistoryService.Simulate:output_type -> tidemark.v1.SimulateResponse
+	44, // [44:47] is the sub-list for method output_type
+	41, // [41:44] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_history_service_proto_init() }
@@ -1415,19 +1538,19 @@ func file_tidemark_v1_history_service_proto_init() {
 	file_tidemark_v1_ingest_service_proto_init()
 	file_tidemark_v1_override_service_proto_init()
 	file_tidemark_v1_recommendation_proto_init()
-	file_tidemark_v1_history_service_proto_msgTypes[2].OneofWrappers = []any{}
-	file_tidemark_v1_history_service_proto_msgTypes[10].OneofWrappers = []any{
+	file_tidemark_v1_history_service_proto_msgTypes[3].OneofWrappers = []any{}
+	file_tidemark_v1_history_service_proto_msgTypes[11].OneofWrappers = []any{
 		(*SimulateRequest_Profile)(nil),
 		(*SimulateRequest_PolicyFile)(nil),
 	}
-	file_tidemark_v1_history_service_proto_msgTypes[12].OneofWrappers = []any{}
+	file_tidemark_v1_history_service_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tidemark_v1_history_service_proto_rawDesc), len(file_tidemark_v1_history_service_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

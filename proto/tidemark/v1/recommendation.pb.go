@@ -1390,7 +1390,9 @@ type LastChange struct {
 	// As in SizePoint, such as "Raised memory from 1Gi to 1280Mi, because it was OOM-killed at 1Gi."
 	Sentence string `protobuf:"bytes,2,opt,name=sentence,proto3" json:"sentence,omitempty"`
 	// The code of the first cause in the sentence. Empty if the change has followed no recommendation.
-	Code          string `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`
+	Code string `protobuf:"bytes,3,opt,name=code,proto3" json:"code,omitempty"`
+	// An amount in the sentence has since moved on with the usage. Such routine changes do not count as the latest change.
+	Outdated      bool `protobuf:"varint,4,opt,name=outdated,proto3" json:"outdated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1444,6 +1446,13 @@ func (x *LastChange) GetCode() string {
 		return x.Code
 	}
 	return ""
+}
+
+func (x *LastChange) GetOutdated() bool {
+	if x != nil {
+		return x.Outdated
+	}
+	return false
 }
 
 // Modes say what may be done with the CPU and the memory of a service.
@@ -2493,13 +2502,14 @@ const file_tidemark_v1_recommendation_proto_rawDesc = "" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12+\n" +
 	"\x06reason\x18\x02 \x01(\v2\x13.tidemark.v1.ReasonR\x06reason\x12/\n" +
 	"\bobstacle\x18\x03 \x01(\v2\x13.tidemark.v1.ReasonR\bobstacle\x12\x16\n" +
-	"\x06urgent\x18\x04 \x01(\bR\x06urgent\"y\n" +
+	"\x06urgent\x18\x04 \x01(\bR\x06urgent\"\x95\x01\n" +
 	"\n" +
 	"LastChange\x12;\n" +
 	"\vchange_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"changeTime\x12\x1a\n" +
 	"\bsentence\x18\x02 \x01(\tR\bsentence\x12\x12\n" +
-	"\x04code\x18\x03 \x01(\tR\x04code\"W\n" +
+	"\x04code\x18\x03 \x01(\tR\x04code\x12\x1a\n" +
+	"\boutdated\x18\x04 \x01(\bR\boutdated\"W\n" +
 	"\x05Modes\x12#\n" +
 	"\x03cpu\x18\x01 \x01(\x0e2\x11.tidemark.v1.ModeR\x03cpu\x12)\n" +
 	"\x06memory\x18\x02 \x01(\x0e2\x11.tidemark.v1.ModeR\x06memory\"\xef\x01\n" +

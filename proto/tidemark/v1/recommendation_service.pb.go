@@ -1382,7 +1382,7 @@ type ServiceSavings struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Service string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	Current *Size                  `protobuf:"bytes,2,opt,name=current,proto3" json:"current,omitempty"`
-	// The most that a replica used within the period.
+	// The most that a replica used within the period. What only a rolled-back release has used does not count.
 	Peak        *Size        `protobuf:"bytes,3,opt,name=peak,proto3" json:"peak,omitempty"`
 	Recommended *Size        `protobuf:"bytes,4,opt,name=recommended,proto3" json:"recommended,omitempty"`
 	Past        *PastSavings `protobuf:"bytes,5,opt,name=past,proto3" json:"past,omitempty"`

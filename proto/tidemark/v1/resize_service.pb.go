@@ -100,7 +100,9 @@ type ListResizesResponse struct {
 	// The further changes that only follow the load or the usage, with the cause ROUTINE. GetHistory has them.
 	RoutineResizes int32 `protobuf:"varint,5,opt,name=routine_resizes,json=routineResizes,proto3" json:"routine_resizes,omitempty"`
 	// The request's `services` as Undo takes them.
-	Pattern       string `protobuf:"bytes,6,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	Pattern string `protobuf:"bytes,6,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	// The newest raises that reached only the replicas of one release, at most `max_resizes`. The totals do not count them.
+	ReleaseRaises []*ReleaseRaise `protobuf:"bytes,7,rep,name=release_raises,json=releaseRaises,proto3" json:"release_raises,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -175,6 +177,13 @@ func (x *ListResizesResponse) GetPattern() string {
 		return x.Pattern
 	}
 	return ""
+}
+
+func (x *ListResizesResponse) GetReleaseRaises() []*ReleaseRaise {
+	if x != nil {
+		return x.ReleaseRaises
+	}
+	return nil
 }
 
 // Resize is one change of size.
@@ -258,7 +267,7 @@ const file_tidemark_v1_resize_service_proto_rawDesc = "" +
 	"\x06period\x18\x02 \x01(\v2\x19.google.protobuf.DurationB\x10\xbaH\r\xaa\x01\n" +
 	"\"\x04\b\x80\x98*2\x02\b<R\x06period\x12(\n" +
 	"\vmax_resizes\x18\x03 \x01(\x05B\a\xbaH\x04\x1a\x02(\x00R\n" +
-	"maxResizes\"\x8e\x02\n" +
+	"maxResizes\"\xd0\x02\n" +
 	"\x13ListResizesResponse\x12-\n" +
 	"\aresizes\x18\x01 \x03(\v2\x13.tidemark.v1.ResizeR\aresizes\x12#\n" +
 	"\rtotal_resizes\x18\x02 \x01(\x05R\ftotalResizes\x12%\n" +
@@ -266,7 +275,8 @@ const file_tidemark_v1_resize_service_proto_rawDesc = "" +
 	"\n" +
 	"start_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12'\n" +
 	"\x0froutine_resizes\x18\x05 \x01(\x05R\x0eroutineResizes\x12\x18\n" +
-	"\apattern\x18\x06 \x01(\tR\apattern\"\xaf\x01\n" +
+	"\apattern\x18\x06 \x01(\tR\apattern\x12@\n" +
+	"\x0erelease_raises\x18\a \x03(\v2\x19.tidemark.v1.ReleaseRaiseR\rreleaseRaises\"\xaf\x01\n" +
 	"\x06Resize\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12.\n" +
 	"\x06before\x18\x02 \x01(\v2\x16.tidemark.v1.SizePointR\x06before\x12,\n" +
@@ -295,23 +305,25 @@ var file_tidemark_v1_resize_service_proto_goTypes = []any{
 	(*Resize)(nil),                // 2: tidemark.v1.Resize
 	(*durationpb.Duration)(nil),   // 3: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
-	(*SizePoint)(nil),             // 5: tidemark.v1.SizePoint
-	(*Reason)(nil),                // 6: tidemark.v1.Reason
+	(*ReleaseRaise)(nil),          // 5: tidemark.v1.ReleaseRaise
+	(*SizePoint)(nil),             // 6: tidemark.v1.SizePoint
+	(*Reason)(nil),                // 7: tidemark.v1.Reason
 }
 var file_tidemark_v1_resize_service_proto_depIdxs = []int32{
 	3, // 0: tidemark.v1.ListResizesRequest.period:type_name -> google.protobuf.Duration
 	2, // 1: tidemark.v1.ListResizesResponse.resizes:type_name -> tidemark.v1.Resize
 	4, // 2: tidemark.v1.ListResizesResponse.start_time:type_name -> google.protobuf.Timestamp
-	5, // 3: tidemark.v1.Resize.before:type_name -> tidemark.v1.SizePoint
-	5, // 4: tidemark.v1.Resize.after:type_name -> tidemark.v1.SizePoint
-	6, // 5: tidemark.v1.Resize.reasons:type_name -> tidemark.v1.Reason
-	0, // 6: tidemark.v1.ResizeService.ListResizes:input_type -> tidemark.v1.ListResizesRequest
-	1, // 7: tidemark.v1.ResizeService.ListResizes:output_type -> tidemark.v1.ListResizesResponse
-	7, // [7:8] is the sub-list for method output_type
-	6, // [6:7] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	5, // 3: tidemark.v1.ListResizesResponse.release_raises:type_name -> tidemark.v1.ReleaseRaise
+	6, // 4: tidemark.v1.Resize.before:type_name -> tidemark.v1.SizePoint
+	6, // 5: tidemark.v1.Resize.after:type_name -> tidemark.v1.SizePoint
+	7, // 6: tidemark.v1.Resize.reasons:type_name -> tidemark.v1.Reason
+	0, // 7: tidemark.v1.ResizeService.ListResizes:input_type -> tidemark.v1.ListResizesRequest
+	1, // 8: tidemark.v1.ResizeService.ListResizes:output_type -> tidemark.v1.ListResizesResponse
+	8, // [8:9] is the sub-list for method output_type
+	7, // [7:8] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_tidemark_v1_resize_service_proto_init() }

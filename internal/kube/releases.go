@@ -23,7 +23,8 @@ import (
 //  1. Release b is rolled out beside release a. The label lists both.
 //  2. A pod of b is killed at a limit of 1 GiB. The entry of b gets that limit as ShortBytes, and b counts as short of memory.
 //  3. The pods of a use 512 MiB meanwhile. The entry of a gets that as UsedBytes, which shows that only b needs more.
-//  4. b is rolled back, and its entry is removed. If all pods of a are new, the removal waits until they show their usage.
+//  4. The pod of b is raised to 2 GiB, and those of a are not. The entry of b gets that as RaisedBytes, for the history.
+//  5. b is rolled back, and its entry is removed. If all pods of a are new, the removal waits until they show their usage.
 
 // Shortage says that a container of a release has run out of memory, or was about to.
 type Shortage struct {
@@ -96,8 +97,9 @@ const (
 	// maxUsageWait is how long a release that was rolled back stays in the label while the new pods show no usage. The wait needs an end,
 	// because a pod with the raised memory may find no node.
 	maxUsageWait = 2 * time.Minute
-	// usageStep is the multiple to which usage is rounded up, so that the label does not change with each sample.
-	usageStep = 64 << 20
+	// minUsageGrowth is the factor by which usage has to exceed the amount in the label to replace it, so that the label does not change
+	// with each sample. The amount is never rounded up, because the recommender takes it for usage that has happened.
+	minUsageGrowth = 1.02
 )
 
 // AwaitsFirstUsage reports whether a rollback may be under way after an OOM kill, and all pods are too new to show what they need. A
@@ -128,7 +130,7 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 	}
 	for _, name := range running {
 		if indexOf(name) < 0 {
-			releases = append(releases, recommender.Release{Name: name})
+			releases = append(withoutOldUsage(releases), recommender.Release{Name: name})
 		}
 	}
 	for _, shortage := range w.Shortages {
@@ -140,10 +142,14 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 	// Record how much each release has used while another one was short of memory. If both needed as much, the load may have caused the
 	// shortage, and a rollback is no reason to take the memory back.
 	for _, pod := range w.Pods {
-		i, c := indexOf(pod.Release), slices.IndexFunc(pod.Containers, func(c Container) bool { return c.Name == container })
-		isOtherAndWasShort := func(r recommender.Release) bool { return r.Name != pod.Release && wasShort(r) }
-		if i >= 0 && c >= 0 && slices.ContainsFunc(releases, isOtherAndWasShort) {
-			releases[i].UsedBytes = max(releases[i].UsedBytes, (pod.Containers[c].MemoryUsage+usageStep-1)/usageStep*usageStep)
+		i, used := indexOf(pod.Release), pod.containerNamed(container).MemoryUsage
+		if i >= 0 && isAnotherShort(releases, pod.Release) && float64(used) > minUsageGrowth*float64(releases[i].UsedBytes) {
+			releases[i].UsedBytes = used
+		}
+	}
+	for i, release := range releases {
+		if raised := w.memoryAboveOtherReleases(release.Name, container); wasShort(release) && raised > release.ShortBytes {
+			releases[i].RaisedBytes = max(release.RaisedBytes, raised)
 		}
 	}
 
@@ -157,6 +163,49 @@ func (w *Workload) ReleasesLabel(container string, previous map[string]string) s
 		releases = slices.DeleteFunc(releases, func(r recommender.Release) bool { return !slices.Contains(running, r.Name) })
 	}
 	return labelname.FormatReleases(releases)
+}
+
+func isAnotherShort(releases []recommender.Release, name string) bool {
+	return slices.ContainsFunc(releases, func(r recommender.Release) bool { return r.Name != name && wasShort(r) })
+}
+
+// withoutOldUsage removes the usage that was recorded beside a bad release which is gone by now. A further release must not be compared
+// with that, as the load may have been another.
+func withoutOldUsage(releases []recommender.Release) []recommender.Release {
+	for i := range releases {
+		if !isAnotherShort(releases, releases[i].Name) {
+			releases[i].UsedBytes = 0
+		}
+	}
+	return releases
+}
+
+// memoryAboveOtherReleases returns the highest memory limit of a container in the pods of a release, or the request where it has no limit.
+// It returns 0 unless a pod of another release has less.
+func (w *Workload) memoryAboveOtherReleases(release, container string) int64 {
+	var own int64
+	var others []int64
+	for _, pod := range w.Pods {
+		c := pod.containerNamed(container)
+		switch capacity := WithoutNudges(cmp.Or(c.MemoryLimit, c.MemoryRequest)); {
+		case pod.Release == release:
+			own = max(own, capacity)
+		case capacity > 0:
+			others = append(others, capacity)
+		}
+	}
+	if len(others) == 0 || slices.Min(others) >= own {
+		return 0
+	}
+	return own
+}
+
+// containerNamed returns a container of the pod, or the zero value if it has none of that name.
+func (p *Pod) containerNamed(name string) Container {
+	if i := slices.IndexFunc(p.Containers, func(c Container) bool { return c.Name == name }); i >= 0 {
+		return p.Containers[i]
+	}
+	return Container{}
 }
 
 // runningReleases returns the names of the releases that have pods or should have, the oldest first. A name may be repeated.

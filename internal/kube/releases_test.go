@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/kube"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/labelname"
 )
 
@@ -65,10 +66,43 @@ func TestRollbackWaitsForWhatTheEarlierReleaseUses(t *testing.T) {
 		w := kube.Workload{Replicas: 1, Pods: []kube.Pod{{Release: "a", Created: time.Now().Add(-age), Containers: []kube.Container{app}}}}
 		return w.ReleasesLabel("app", map[string]string{labelname.Releases: previous})
 	}
-	require.Equal(t, "a~1207959552,b=1073741824", labelAt(0, "a,b=1073741824"))
-	require.Equal(t, "b=1073741824,a~1207959552", labelAt(0, "b=1073741824"), "the rollback follows a finished release")
-	require.Equal(t, "a~1207959552", labelAt(time.Hour, "a,b=1073741824"))
+	require.Equal(t, "a~1153433600,b=1073741824", labelAt(0, "a,b=1073741824"))
+	require.Equal(t, "b=1073741824,a~1153433600", labelAt(0, "b=1073741824"), "the rollback follows a finished release")
+	require.Equal(t, "a~1153433600", labelAt(time.Hour, "a,b=1073741824"))
 	require.Equal(t, "a", labelAt(0, "a,b"), "nothing was killed")
 	app.MemoryUsage = 0
 	require.Equal(t, "a,b=1073741824", labelAt(time.Minute, "a,b=1073741824"), "the pod has not started")
+}
+
+func TestLabelHasWhatTheReleasesOfACanaryUseAndGet(t *testing.T) {
+	const mi = 1 << 20
+	type release = recommender.Release
+	killed := release{Name: "b", ShortBytes: 1024 * mi}
+	for name, test := range map[string]struct {
+		canaryMiB      int64
+		previous, want []release
+	}{
+		"usage is not rounded up":   {1024, []release{{Name: "a"}, killed}, []release{{Name: "a", UsedBytes: 400 * mi}, killed}},
+		"noise changes nothing":     {1024, []release{{Name: "a", UsedBytes: 395 * mi}, killed}, []release{{Name: "a", UsedBytes: 395 * mi}, killed}},
+		"growth counts":             {1024, []release{{Name: "a", UsedBytes: 390 * mi}, killed}, []release{{Name: "a", UsedBytes: 400 * mi}, killed}},
+		"old usage is not compared": {1024, []release{{Name: "a", UsedBytes: 900 * mi}}, []release{{Name: "a"}, {Name: "b"}}},
+		"a larger template":         {2048, []release{{Name: "a"}}, []release{{Name: "a"}, {Name: "b"}}},
+		"only the canary is raised": {2048, []release{{Name: "a"}, killed}, []release{
+			{Name: "a", UsedBytes: 400 * mi}, {Name: "b", ShortBytes: 1024 * mi, RaisedBytes: 2048 * mi},
+		}},
+		"all pods are raised": {1024, []release{{Name: "a"}, {Name: "b", ShortBytes: 512 * mi}}, []release{
+			{Name: "a", UsedBytes: 400 * mi}, {Name: "b", ShortBytes: 512 * mi},
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pod := func(release string, limitMiB int64) kube.Pod {
+				app := kube.Container{Name: "app", MemoryUsage: 400 * mi}
+				app.MemoryLimit = limitMiB * mi
+				return kube.Pod{Release: release, Created: time.Unix(1, 0), Containers: []kube.Container{app}}
+			}
+			w := kube.Workload{Replicas: 2, Pods: []kube.Pod{pod("a", 1024), pod("b", test.canaryMiB)}}
+			label := w.ReleasesLabel("app", map[string]string{labelname.Releases: labelname.FormatReleases(test.previous)})
+			require.Equal(t, test.want, labelname.ParseReleases(label))
+		})
+	}
 }

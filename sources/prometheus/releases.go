@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/kube"
@@ -52,16 +51,15 @@ func (f *fleet) addShortages(signals []signal) {
 	}
 }
 
-// readReleaseChanges sets releaseChanges for the services that have had several releases within a read of history, if one of those has run
-// out of memory. For all other services, the releases at the end of each read are enough.
+// readReleaseChanges sets releaseChanges for the services that have had several releases within a read of history. For all other
+// services, the releases at the end of each read are enough.
 func (r *stateReader) readReleaseChanges(ctx context.Context, f *fleet) error {
 	var services []*service
 	var pods []string
 	for _, s := range f.services {
 		w := s.workload
 		hasSeveralReleases := slices.ContainsFunc(w.pods, func(id podID) bool { return f.pods[id].release() != f.pods[w.pods[0]].release() })
-		ranOutOfMemory := len(w.Shortages) > 0 || strings.Contains(r.catalog.sizeBefore(s).Labels[labelname.Releases], "=")
-		if f.isHistory && hasSeveralReleases && ranOutOfMemory {
+		if f.isHistory && hasSeveralReleases {
 			services = append(services, s)
 			for _, id := range w.pods {
 				pods = append(pods, id.name)
@@ -101,6 +99,20 @@ func (f *fleet) releaseChangesOf(s *service, label string) (changes []releaseCha
 		}
 	}
 	return changes
+}
+
+// isRolledBack reports whether a release has given way to earlier ones within a read of history. Call it before any row of the service is
+// queued, which uses s.releaseChanges up.
+func (s *service) isRolledBack(release string) bool {
+	var order, last []string // the releases in the order in which they first ran, and those at the end of the read
+	for _, change := range s.releaseChanges {
+		last = nil
+		for _, r := range labelname.ParseReleases(change.label) {
+			order, last = append(order, r.Name), append(last, r.Name)
+		}
+	}
+	position := slices.Index(order, release)
+	return position >= 0 && !slices.ContainsFunc(last, func(name string) bool { return slices.Index(order, name) >= position })
 }
 
 // queueReleaseChanges queues the changes of the label that come before a row, and returns that row with the label of its time. The row is

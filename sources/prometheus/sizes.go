@@ -213,7 +213,8 @@ type kill struct {
 	memory sizing.Amount
 }
 
-// queueSignals queues the signals of services, and returns the kills whose limit is known, by service and oldest first.
+// queueSignals queues the signals of services, and returns the kills whose limit is known, by service and oldest first. The
+// result leaves out those of releases that have been rolled back.
 func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill {
 	kills := map[string][]kill{}
 	for _, signal := range signals {
@@ -234,7 +235,10 @@ func (r *stateReader) queueSignals(f *fleet, signals []signal) map[string][]kill
 				}
 			} else if atKill := signal.timeline.memoryAt(signal.earliest, r.sizeAtKill(s)); atKill.Limit > 0 {
 				sample.Value = float64(atKill.Limit)
-				kills[s.Name] = append(kills[s.Name], kill{signal.time, atKill})
+				// The size at a kill is stored as a size of the service. After a rollback, it would look like a raise that a person has made.
+				if p := f.pods[signal.container.pod]; p == nil || !s.isRolledBack(p.release()) {
+					kills[s.Name] = append(kills[s.Name], kill{signal.time, atKill})
+				}
 				r.noteRaisedPod(f, s, signal)
 			}
 			r.pendingSignals = append(r.pendingSignals, sample)

@@ -148,6 +148,10 @@ func IsRejection(outcome tidemarkv1.ScalingOutcome) bool {
 // the running ones. The outcome is a refusal, but nobody has to do anything.
 const NextRelease = "next release"
 
+// EarlierRelease is the constraint with which an agent reports that the pods of an earlier release keep their memory, because only a later
+// release needs the raise. The outcome is a refusal, but no pod that is short of memory lacks the raise.
+const EarlierRelease = "earlier release"
+
 // NotInPlace is the constraint with which an agent refuses a memory request that follows the usage, because that would take a restart.
 const NotInPlace = "resize in place"
 

@@ -94,8 +94,9 @@ func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendat
 		return nil
 	}
 	change, latest := &h.Changes[i], published()
+	isOutdated := hasMovedOn(&h.Changes[i-1], change, &h.Changes[len(h.Changes)-1])
 	if last := latest.GetLastChange(); last != nil && last.GetChangeTime().AsTime().Equal(change.Time) {
-		return last
+		return &tidemarkv1.LastChange{ChangeTime: last.GetChangeTime(), Sentence: last.GetSentence(), Code: last.GetCode(), Outdated: isOutdated}
 	}
 	recommended := model.SizeFromAPI(latest.GetRecommended())
 	asksForIt := recommended.CPUMillis == change.Size.CPUMillis && recommended.MemoryBytes == change.Size.MemoryBytes
@@ -108,7 +109,16 @@ func LastChange(h *recommender.History, published func() *tidemarkv1.Recommendat
 	if len(changes) == 0 {
 		return nil
 	}
-	return &tidemarkv1.LastChange{ChangeTime: timestamppb.New(change.Time), Sentence: Made(changes...), Code: changes[0].Cause.GetCode()}
+	return &tidemarkv1.LastChange{
+		ChangeTime: timestamppb.New(change.Time), Sentence: Made(changes...), Code: changes[0].Cause.GetCode(), Outdated: isOutdated,
+	}
+}
+
+// hasMovedOn reports whether a request that one change has set is another in the present size.
+func hasMovedOn(before, after, present *recommender.Change) bool {
+	return slices.ContainsFunc([]size.Resource{size.CPU, size.Memory}, func(r size.Resource) bool {
+		return before.Size.Get(r) != after.Size.Get(r) && after.Size.Get(r) != present.Size.Get(r)
+	})
 }
 
 // isNotable reports whether people would ask about a change. It is false for the changes that happen all day: replicas that an autoscaler

@@ -81,7 +81,7 @@ func statusOf(r *tidemarkv1.Recommendation, resource size.Resource) (_ status, o
 	case recommended.direction() != 0:
 		// An agent has applied only a part of the last change, because of a constraint such as a quota. The rest waits for the cool-down
 		// after that change, but would then meet the same constraint. So the constraint is the real obstacle.
-		if obstacle.GetCode() == reason.CoolDown && model.Constraint(r) != "" {
+		if obstacle.GetCode() == reason.CoolDown && model.Constraint(r) != "" && !sparesEarlierReleases(r) {
 			obstacle = agentSays(r, reason.Constrained)
 		}
 		return heldBack(recommended, withInvalidSetting(r, obstacle)).withUrgency(isUrgent), true
@@ -172,6 +172,7 @@ func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reas
 	// The agent's latest report is no obstacle in three cases: it is about another version of the recommendation, it is about no change at
 	// all (a follow-up), or it only leaves a scale-down to new pods.
 	case report.GetRevision() != r.GetRevision(), report.GetFollowUp(), model.AwaitsRelease(r):
+	case sparesEarlierReleases(r): // All pods that need the raise get it.
 	case report.GetConstraint() != "":
 		return agentSays(r, reason.Constrained)
 	case model.IsRejection(report.GetOutcome()):
@@ -181,6 +182,11 @@ func whyNotApplied(r *tidemarkv1.Recommendation, direction int) *tidemarkv1.Reas
 	}
 	// The report names no obstacle, but there may be no agent at all.
 	return firstReason(r, func(code string) bool { return code == reason.NoAgent })
+}
+
+// sparesEarlierReleases reports whether an agent gives a raise only to the pods of the release that needs it, as in a canary.
+func sparesEarlierReleases(r *tidemarkv1.Recommendation) bool {
+	return model.Constraint(r) == model.EarlierRelease
 }
 
 // agentSays quotes the agent's latest report. The Kubernetes agent begins its message with the name of the workload. That is cut off,

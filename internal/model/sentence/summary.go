@@ -221,6 +221,9 @@ func ofStatuses(r *tidemarkv1.Recommendation, all []status) *tidemarkv1.Summary 
 	if r.GetWorkload().GetKind() == "CronJob" {
 		clause += "; that applies from its next pod on"
 	}
+	if sparesEarlierReleases(r) {
+		clause += "; the pods of earlier releases do not need that, and keep their memory"
+	}
 	return newSummary(Resizing, first.change.Cause.GetCode(), clause)
 }
 
@@ -320,6 +323,9 @@ func explainsSize(r *tidemarkv1.Recommendation, all []status) bool {
 	code := r.GetLastChange().GetCode()
 	if code == "" || stateOfModes(r.GetModes()) != "" {
 		return false // Tidemark has not chosen the size, or may no longer change it.
+	}
+	if r.GetLastChange().GetOutdated() {
+		return false // Its sentence names an amount that the service no longer has.
 	}
 	// People look right after a rescue or after they have set a minimum. A scale-down that has to wait is then beside the point.
 	isAskedAbout := reason.IsOutOfMemory(code) || reason.IsShortage(code) || reason.IsOverride(code)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/clients/kubernetes/internal/pods"
 	"github.com/tidemark-project/tidemark/internal/kube"
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -46,7 +47,7 @@ func (fs *facts) checkEarlierRelease(pod *replica, r pods.Resource, amount pods.
 	if !amount.Exceeds(allowed) {
 		return nil
 	}
-	return refuseForConstraint("earlier release", "only a later release has needed that much, and not %s", kube.ReleaseOf(pod.Pod))
+	return refuseForConstraint(model.EarlierRelease, "only a later release has needed that much, and not %s", kube.ReleaseOf(pod.Pod))
 }
 
 // WithinRelease returns the size that the webhook may give to a new pod. declared is the size in the pod's template, and noted is the size

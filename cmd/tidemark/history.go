@@ -27,7 +27,7 @@ import (
 //
 //   - Overrides, which are people's decisions: a hold stops all changes, and a pin sets a size (overrideEvents).
 //   - Signals, which are incidents such as an OOM kill (signalEvents).
-//   - Resizes (resizeEvents).
+//   - Resizes, also those that only the pods of one release have got (resizeEvents).
 //   - Reports of the agents, the programs that apply recommendations (reportEvents).
 type historyCmd struct {
 	Service string        `arg:"" placeholder:"TENANT/NAME" help:"A service, such as prod/orders-db, a pattern such as 'shop/*', or '*' for all."`
@@ -165,20 +165,38 @@ func (c *historyCmd) printResizes(ctx context.Context, client *tidemark.Client, 
 	if routine := listed.GetRoutineResizes(); routine > 0 {
 		notes.printf("The list leaves out %s by which requests follow the usage.", phrase.Count(routine, "routine change"))
 	}
-	if listed.GetTotalResizes() == 0 {
+	if listed.GetTotalResizes() == 0 && len(listed.GetReleaseRaises()) == 0 {
 		notes.printf("No service of %s has changed since %s.", c.Service, since)
 		return nil
 	}
+	type serviceEvent struct {
+		service string
+		event
+	}
+	var events []serviceEvent
+	for _, resize := range listed.GetResizes() {
+		events = append(events, serviceEvent{resize.GetService(), describeResize(resize)})
+	}
+	for _, raise := range listed.GetReleaseRaises() {
+		events = append(events, serviceEvent{raise.GetService(), describeReleaseRaise(raise)})
+	}
+	slices.SortStableFunc(events, func(a, b serviceEvent) int { return b.time.Compare(a.time) })
 	var rows report.Table
 	rows.Add("TIME (UTC)", "SERVICE", "WHO", "WHAT")
-	for _, resize := range listed.GetResizes() {
-		e := describeResize(resize)
-		rows.Add(e.time.UTC().Format(time.DateTime), resize.GetService(), e.who, e.what)
+	for _, e := range events {
+		rows.Add(e.time.UTC().Format(time.DateTime), e.service, orDash(e.who), e.what)
 	}
 	if err := rows.Flush(stdout); err != nil {
 		return err
 	}
-	notes.printf("%s of %s since %s.", phrase.Count(listed.GetTotalResizes(), "change"), phrase.Count(listed.GetTotalServices(), "service"), since)
+	var counts []string
+	if total := listed.GetTotalResizes(); total > 0 {
+		counts = append(counts, phrase.Count(total, "change")+" of "+phrase.Count(listed.GetTotalServices(), "service"))
+	}
+	if raises := len(listed.GetReleaseRaises()); raises > 0 {
+		counts = append(counts, phrase.Count(raises, "raise")+" for a single release")
+	}
+	notes.printf("%s since %s.", strings.Join(counts, " and "), since)
 	if int(listed.GetTotalResizes()) > len(listed.GetResizes()) {
 		notes.printf("Only the newest %d are listed. A narrower pattern shows the others.", len(listed.GetResizes()))
 	}
@@ -254,6 +272,7 @@ func reportEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 			events = append(events, event{at, "move", report.GetAgent(), report.GetMessage()})
 		case report.GetOutcome() == tidemarkv1.ScalingOutcome_SCALING_OUTCOME_APPLIED:
 			last = ""
+		case report.GetConstraint() == model.EarlierRelease: // The pods that needed the raise have got it, which is listed as a resize.
 		case report.GetConstraint() == model.NextRelease && what != last:
 			// Only new pods get this scale-down, because the running ones may not be restarted. That counts as a refusal, but nobody has to
 			// act on it, so the outcome is left out of the text.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 )
 
@@ -27,4 +28,13 @@ func TestMoveIsOneEntryAndSoIsARepeatedRefusal(t *testing.T) {
 		lines = append(lines, event.what)
 	}
 	require.Equal(t, []string{"refused: the node is full", "evicted the pod db-0", "refused: the node is full"}, lines)
+}
+
+func TestRaiseOfOneReleaseIsAResizeAndNoRefusal(t *testing.T) {
+	history := &tidemarkv1.GetHistoryResponse{
+		ReleaseRaises: []*tidemarkv1.ReleaseRaise{{ChangeTime: secondOfHistory(0), Author: tidemarkv1.Author_AUTHOR_TIDEMARK, Sentence: "Raised it."}},
+		Reports:       []*tidemarkv1.ScalingReport{{Outcome: tidemarkv1.ScalingOutcome_SCALING_OUTCOME_REFUSED, Constraint: model.EarlierRelease}},
+	}
+	require.Equal(t, []event{{secondOfHistory(0).AsTime(), "resize", "Tidemark", "Raised it."}}, resizeEvents(history))
+	require.Empty(t, reportEvents(history))
 }

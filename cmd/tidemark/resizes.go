@@ -38,7 +38,15 @@ func resizeEvents(history *tidemarkv1.GetHistoryResponse) (events []event) {
 		}
 		events = append(events, e)
 	}
+	for _, raise := range history.GetReleaseRaises() {
+		events = append(events, describeReleaseRaise(raise))
+	}
 	return events
+}
+
+// describeReleaseRaise returns the event of a raise that only the pods of one release have got.
+func describeReleaseRaise(raise *tidemarkv1.ReleaseRaise) event {
+	return event{raise.GetChangeTime().AsTime(), "resize", authorNames[raise.GetAuthor()], raise.GetSentence()}
 }
 
 // whoNeededCPU returns a sentence on why a service has lost temporary CPU, or "" for any other change.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 )
 
 // This file has the queries behind the list of recent resizes of all services, which shows who has made each change and why.
@@ -45,7 +46,15 @@ func (db *DB) readSizesAndSignals(ctx context.Context, h *histories, services []
 		return err
 	}
 	// A signal may name a memory limit that no stored size has. The limits of past targets show whether the service can have had it.
-	return db.readTargetLimits(ctx, h, h.selectServices(services, needsTargetLimits))
+	// They also show who has raised the pods of a single release.
+	needsLimits := func(h *model.History) bool {
+		return needsTargetLimits(h) || slices.ContainsFunc(h.Releases, hasRaisedRelease)
+	}
+	return db.readTargetLimits(ctx, h, h.selectServices(services, needsLimits))
+}
+
+func hasRaisedRelease(running recommender.RunningReleases) bool {
+	return slices.ContainsFunc(running.Releases, func(r recommender.Release) bool { return r.RaisedBytes > 0 })
 }
 
 // RevisionID names one revision of a recommendation.

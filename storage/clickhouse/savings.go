@@ -3,7 +3,9 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/model"
@@ -17,6 +19,44 @@ import (
 // Peaks returns each service's highest CPU and memory usage in any ten-minute slot since the given time, for its busiest replica. Without
 // names, it returns all services.
 func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (map[string]size.Size, error) {
+	return db.readPeaks(ctx, services, since, "cpu_millis", "memory_bytes")
+}
+
+// maxPeriodsInQuery bounds the length of a query of PeaksWithout. Each row of usage is compared with all periods of the query.
+const maxPeriodsInQuery = 200
+
+// PeaksWithout is Peaks for some services, without what their rolled-back releases have used. In the slots of such a period, memory counts
+// only up to what the other releases needed, and CPU only if other releases ran.
+func (db *DB) PeaksWithout(
+	ctx context.Context, rolledBack map[string][]recommender.RolledBackPeriod, since time.Time,
+) (map[string]size.Size, error) {
+	peaks := map[string]size.Size{}
+	for remaining := validNames(slices.Sorted(maps.Keys(rolledBack))); len(remaining) > 0; {
+		var services, tuples []string
+		for len(remaining) > 0 && len(tuples) < maxPeriodsInQuery {
+			services, remaining = append(services, remaining[0]), remaining[1:]
+			for _, p := range rolledBack[services[len(services)-1]] {
+				tuples = append(tuples, fmt.Sprintf("(%d, %d, %d, %d, %t)",
+					len(services), p.From.Add(-recommender.SlotLength).Unix(), p.To.Unix(), p.OthersBytes, p.IsAlone))
+			}
+		}
+		// periods are those that overlap the slot of a row. Each has the position of its service, the times between which such slots begin,
+		// OthersBytes and IsAlone.
+		periods := fmt.Sprintf("(arrayFilter(p -> p.1 = indexOf(%s, service) AND toUInt32(slot) > p.2 AND toUInt32(slot) < p.3, [%s]) AS periods)",
+			nameList(services), strings.Join(tuples, ", "))
+		cpu := fmt.Sprintf("if(arrayExists(p -> p.5, %s), 0, cpu_millis)", periods)
+		memory := "if(empty(periods), memory_bytes, least(memory_bytes, toUInt64(arrayMax(p -> p.4, periods))))"
+		read, err := db.readPeaks(ctx, services, since, cpu, memory)
+		if err != nil {
+			return nil, err
+		}
+		maps.Copy(peaks, read)
+	}
+	return peaks, nil
+}
+
+// readPeaks returns the highest values of two SQL expressions over the slots of each service.
+func (db *DB) readPeaks(ctx context.Context, services []string, since time.Time, cpuSQL, memorySQL string) (map[string]size.Size, error) {
 	peaks := map[string]size.Size{}
 	var (
 		service string
@@ -25,8 +65,8 @@ func (db *DB) Peaks(ctx context.Context, services []string, since time.Time) (ma
 	)
 	// kept is the SQL condition that leaves out the slots whose usage a person has declared wrong.
 	err := db.readKeptSlots(services, since, func(kept, _ string) error {
-		sql := fmt.Sprintf("SELECT service, max(cpu_millis), max(memory_bytes) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s AND %s GROUP BY service",
-			db.table("service_usage"), since.Unix(), oneOf(services), kept)
+		sql := fmt.Sprintf("SELECT service, max(%s), max(%s) FROM %s FINAL WHERE slot >= toDateTime(%d) AND %s AND %s GROUP BY service",
+			cpuSQL, memorySQL, db.table("service_usage"), since.Unix(), oneOf(services), kept)
 		return db.queryReport(ctx, sql, func() {
 			peaks[service] = model.ValidSize(cpu, memory, 0)
 		}, &service, &cpu, &memory)

@@ -1,6 +1,7 @@
 package clickhouse_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -51,4 +52,30 @@ func TestPeaksAndPastRecommendations(t *testing.T) {
 	past, err = db.PastRecommendations(t.Context(), nil, now.Add(day))
 	require.NoError(t, err)
 	require.Len(t, past["a/b"], 1, "of those before the time only the last")
+}
+
+func TestPeaksWithoutRolledBackReleases(t *testing.T) {
+	db := newTables(t)
+	begin := time.Now().Add(-20 * 24 * time.Hour).Truncate(recommender.SlotLength)
+	at := func(minutes int) time.Time { return begin.Add(time.Duration(minutes) * time.Minute) }
+	slot := func(minutes int, cpu, memory int64) recommender.Slot {
+		return recommender.Slot{Start: at(minutes).Unix(), CPUMillis: cpu, MemoryBytes: memory, CPUReplicas: 1, MemoryReplicas: 1}
+	}
+	usage := []recommender.Slot{slot(0, 110, 400), slot(10, 900, 8000), slot(20, 800, 16000), slot(30, 100, 410)}
+	tests := map[string]struct {
+		period recommender.RolledBackPeriod
+		want   size.Size
+	}{
+		"a/alone":    {recommender.RolledBackPeriod{From: at(10), To: at(30), IsAlone: true}, size.Size{CPUMillis: 110, MemoryBytes: 410}},
+		"a/can'ary":  {recommender.RolledBackPeriod{From: at(19), To: at(21), OthersBytes: 450}, size.Size{CPUMillis: 900, MemoryBytes: 450}},
+		"a/own-peak": {recommender.RolledBackPeriod{From: at(20), To: at(30), IsAlone: true}, size.Size{CPUMillis: 900, MemoryBytes: 8000}},
+	}
+	rolledBack, want := map[string][]recommender.RolledBackPeriod{}, map[string]size.Size{}
+	for service, test := range tests {
+		require.NoError(t, db.SaveUsage(t.Context(), map[string][]recommender.Slot{service: usage}))
+		rolledBack[service], want[service] = slices.Repeat([]recommender.RolledBackPeriod{test.period}, 150), test.want // It takes two queries.
+	}
+	peaks, err := db.PeaksWithout(t.Context(), rolledBack, begin)
+	require.NoError(t, err)
+	require.Equal(t, want, peaks)
 }

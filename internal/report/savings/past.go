@@ -3,6 +3,7 @@ package savings
 import (
 	"cmp"
 	"context"
+	"maps"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
@@ -31,10 +33,18 @@ type History interface {
 	PastRecommendations(ctx context.Context, services []string, since time.Time) (map[string][]model.Past, error)
 }
 
+// rollbackHistory is a History that can leave releases out of the peaks. The tables of storage.Open implement it. With other tables, the
+// peaks include the releases that have been rolled back.
+type rollbackHistory interface {
+	PeaksWithout(ctx context.Context, rolledBack map[string][]recommender.RolledBackPeriod, since time.Time) (map[string]size.Size, error)
+}
+
 // Read returns the peaks and past savings of one or more services, in their order. Past savings are averages over the time
-// covered: the period, or the time since the first recommendation if that is shorter.
+// covered: the period, or the time since the first recommendation if that is shorter. rolledBack says by service when releases ran that
+// have been rolled back, whose peaks do not count.
 func Read(
-	ctx context.Context, history History, recommendations []*tidemarkv1.Recommendation, period time.Duration,
+	ctx context.Context, history History, recommendations []*tidemarkv1.Recommendation,
+	rolledBack map[string][]recommender.RolledBackPeriod, period time.Duration,
 ) (services []*tidemarkv1.ServiceSavings, covered time.Duration, err error) {
 	now := time.Now()
 	since := now.Add(-period)
@@ -47,6 +57,13 @@ func Read(
 	peaks, err := history.Peaks(ctx, names, since)
 	if err != nil {
 		return nil, 0, err
+	}
+	if history, ok := history.(rollbackHistory); ok {
+		corrected, err := history.PeaksWithout(ctx, periodsSince(rolledBack, recommendations, since), since)
+		if err != nil {
+			return nil, 0, err
+		}
+		maps.Copy(peaks, corrected)
 	}
 	past, err := history.PastRecommendations(ctx, names, since)
 	if err != nil {
@@ -83,6 +100,21 @@ func Read(
 		})
 	}
 	return services, now.Sub(begin), nil
+}
+
+// periodsSince returns the periods that belong to one of the recommendations, and whose usage may lie after a time.
+func periodsSince(
+	all map[string][]recommender.RolledBackPeriod, recommendations []*tidemarkv1.Recommendation, since time.Time,
+) map[string][]recommender.RolledBackPeriod {
+	selected := map[string][]recommender.RolledBackPeriod{}
+	for _, r := range recommendations {
+		for _, period := range all[r.GetService()] {
+			if period.To.After(since) {
+				selected[r.GetService()] = append(selected[r.GetService()], period)
+			}
+		}
+	}
+	return selected
 }
 
 // withNeededMemory handles a service that has more memory than its policy's maximum, and needs it. The maximum is recommended, but the

@@ -55,7 +55,7 @@ func (r *Recommendations) GetSavings(
 	if len(recommendations) == 0 {
 		return response, nil
 	}
-	services, covered, err := savings.Read(ctx, r.History, recommendations, period)
+	services, covered, err := savings.Read(ctx, r.History, recommendations, r.State.RolledBack(), period)
 	if err != nil {
 		return nil, err
 	}

@@ -213,6 +213,8 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 	p := evaluation.PolicyFor(s.policies(), q.service, h.Workload, h.Labels)
 	response.Sizes = sizePoints(q, h.Changes, recommender.Authors(p, &h.History))
 	response.Settings = settingPoints(q, h.EffectiveSettings())
+	raises := releaseRaises(q, q.service, &h.History)
+	response.ReleaseRaises = raises[max(0, len(raises)-q.points):]
 
 	stored, cut, err := s.tables.SignalsOf(ctx, q.service, q.start, q.horizon)
 	if err != nil {
@@ -235,7 +237,7 @@ func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time
 			signal.MemoryBytes = 0
 		}
 	}
-	return cut || len(response.GetSignals()) < len(signals), nil
+	return cut || len(response.GetSignals()) < len(signals) || len(raises) > q.points, nil
 }
 
 // sizePoints returns the size in force at the start of a query, and the changes until its end. authors says who made each of the changes,

@@ -58,7 +58,14 @@ func (s *Service) ListResizes(ctx context.Context, request *tidemarkv1.ListResiz
 			return nil, err
 		}
 		for _, service := range batch {
-			all := s.resizesIn(q, service, histories[service])
+			h := histories[service]
+			if h == nil || !h.Exists() {
+				continue // The service is gone.
+			}
+			if raises := releaseRaises(q, service, &h.History); len(raises) > 0 {
+				response.ReleaseRaises = newestRaises(append(response.ReleaseRaises, raises...), most)
+			}
+			all := s.resizesIn(q, service, h)
 			resizes := slices.DeleteFunc(all, func(r *tidemarkv1.Resize) bool { return model.IsRoutine(r.GetAfter()) })
 			response.RoutineResizes += int32(len(all) - len(resizes))
 			if len(resizes) == 0 {
@@ -134,11 +141,8 @@ func (s *Service) findResized(ctx context.Context, pattern string, since time.Ti
 	return services, nil
 }
 
-// resizesIn returns the resizes of a service within the period of a query. The history is nil if the service is gone.
+// resizesIn returns the resizes of a service within the period of a query.
 func (s *Service) resizesIn(q query, service string, h *model.History) []*tidemarkv1.Resize {
-	if h == nil || !h.Exists() {
-		return nil
-	}
 	// The tables do not always say who made a change, so Authors works that out as an evaluation would. It needs the same input: what
 	// AddFacts derives from the labels and the workload, the pins (sizes that people have set), and the policy.
 	model.AddFacts(h)

@@ -196,7 +196,7 @@ func (s *Service) addPast(ctx context.Context, response *tidemarkv1.SearchServic
 	for _, service := range response.GetServices() {
 		recommendations = append(recommendations, service.GetRecommendation())
 	}
-	read, covered, err := savings.Read(ctx, s.History, recommendations, period)
+	read, covered, err := savings.Read(ctx, s.History, recommendations, s.State.RolledBack(), period)
 	if err != nil {
 		return err
 	}

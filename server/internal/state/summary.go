@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/server/internal/summary"
 )
 
@@ -51,6 +52,17 @@ func (s *State) ForgetRescues(services []string) {
 			r.summary, s.summaries[r.index] = &next, &next
 		}
 	}
+}
+
+// RolledBack returns when releases ran that have been rolled back, by service. It knows only the services that this server has evaluated.
+func (s *State) RolledBack() map[string][]recommender.RolledBackPeriod {
+	periods := map[string][]recommender.RolledBackPeriod{}
+	for _, one := range s.Summaries() {
+		if len(one.RolledBack) > 0 {
+			periods[one.Service] = one.RolledBack
+		}
+	}
+	return periods
 }
 
 // Subset returns a read-only snapshot of some services. It has only their summaries, so use it only for counts and alerts.

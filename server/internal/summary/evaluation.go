@@ -44,6 +44,8 @@ type Usage struct {
 	HasOutgrown     bool           // it has more memory now than when it last ran out
 	OutOfMemory     int64          // Unix milliseconds of the latest OOM kill, or refusal of work for lack of memory; or 0
 	Rescued         int64          // Unix milliseconds of the latest scale-up that counts for the alarm on mass scale-ups; or 0
+	// RolledBack says when releases ran that have been rolled back. The fields above leave out what only those have used or suffered.
+	RolledBack []recommender.RolledBackPeriod
 }
 
 // Evaluated returns a copy of the summary with the results of an evaluation. If the evaluation has failed, usage is nil, and the earlier
@@ -75,6 +77,7 @@ func (e *Evaluation) IsEvaluated() bool { return e.evaluateTime != 0 }
 // service was scaled to zero count as zero usage, and so lower the means. Impossible values are skipped, because they would spoil the sums
 // over all services.
 func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth float64) *Usage {
+	h, rolledBack := h.WithoutRollbacks()
 	var sum savings.Amount
 	var cpuSlots, memorySlots, peakCPU, peakMemory int64
 	isPool := model.IsPool(labels)
@@ -99,7 +102,7 @@ func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth flo
 	asleep := sleepingSlots(h)
 	usage := &Usage{
 		HasUsage: cpuSlots+memorySlots > 0, IsSizable: max(cpuSlots, memorySlots)+asleep >= slotsPerDay,
-		PeakCPUMillis: int32(peakCPU), PeakMemoryBytes: peakMemory,
+		PeakCPUMillis: int32(peakCPU), PeakMemoryBytes: peakMemory, RolledBack: rolledBack,
 		Mean: savings.Amount{CPUMillis: sum.CPUMillis / float64(max(cpuSlots+asleep, 1)), MemoryBytes: sum.MemoryBytes / float64(max(memorySlots+asleep, 1))},
 	}
 	usage.LastHour, usage.IsAboveRequest = lastHour(h), isAboveRequest(h, peakMemory)

@@ -62,10 +62,11 @@
 <Card title="Resizes">
   {#snippet actions()}<Tabs label="Period" {tabs} />{/snippet}
   <Loaded query={listed}>
-    {#snippet children({ resizes, totalResizes, totalServices, routineResizes })}
-      {#if totalResizes === 0}
+    {#snippet children({ resizes, totalResizes, totalServices, routineResizes, releaseRaises })}
+      {#if totalResizes === 0 && releaseRaises.length === 0}
         <Empty title="No change in {period.text}">Resizes appear here whoever has made them.</Empty>
-      {:else}
+      {/if}
+      {#if totalResizes > 0}
         <Table label="Resizes">
           <thead>
             <tr>
@@ -99,6 +100,22 @@
           {count(totalResizes, "change")} of {count(totalServices, "service")}.
           {#if totalResizes > resizes.length}Only the newest {resizes.length} are listed.{/if}
         </p>
+      {/if}
+      {#if releaseRaises.length > 0}
+        <Table label="Raises for a single release">
+          <thead>
+            <tr><th>Time</th><th>Service</th><th>Raises for a single release</th></tr>
+          </thead>
+          <tbody>
+            {#each releaseRaises as raise, i (i)}
+              <tr>
+                <td class="time">{dateTime(seconds(raise.changeTime))}</td>
+                <th scope="row" class="prose"><a class="name" href={serviceLink(raise.service)}>{raise.service}</a></th>
+                <td class="prose what">{raise.sentence}</td>
+              </tr>
+            {/each}
+          </tbody>
+        </Table>
       {/if}
       {#if routineResizes > 0}
         <p class="padded divided small muted">

@@ -29,7 +29,10 @@
       return latest.current?.replicas ? "Requests and limits are per replica" : "Asleep: it has no pods now";
     const limit = show(resource, latest.currentLimits, latest.currentLimits ? "none" : "unknown");
     // The summary is as old as the latest evaluation, and must not contradict the memory chart.
-    const newer = resource === memory ? usage.filter((point) => seconds(point.startTime) > Date.now() / 1000 - 86400) : [];
+    // After a rollback, the chart also has the peaks of the bad release, which the summary leaves out.
+    const isRolledBack = latest.reasons.some(({ code }) => code === "ROLLED_BACK") || latest.lastChange?.code === "ROLLED_BACK";
+    const since = isRolledBack ? seconds(latest.evaluateTime) : Date.now() / 1000 - 86400;
+    const newer = resource === memory ? usage.filter((point) => seconds(point.startTime) > since) : [];
     const peak = summary?.peak && Math.max(...[summary.peak, ...newer].map((of) => amount(resource, of)));
     return `Limit: ${limit} · Peak: ${peak ? resource.format(peak) : "–"}`;
   }

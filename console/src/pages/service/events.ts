@@ -123,7 +123,7 @@ const routine = "ROUTINE";
 
 /** Returns the events within a history's time range, the newest first. Routine changes show only in the charts. */
 export function eventsOf(history: GetHistoryResponse): Event[] {
-  const { startTime, endTime, signals, sizes, recommendations, reports, overrides } = history;
+  const { startTime, endTime, signals, sizes, recommendations, reports, overrides, releaseRaises } = history;
   const events = [...signals.map(ofSignal), ...overrides.flatMap((override) => ofOverride(override, seconds(endTime)))];
   for (const { changeTime, current, recommended, summary, reasons } of recommendations) {
     const text = describeChange(current, recommended);
@@ -142,6 +142,10 @@ export function eventsOf(history: GetHistoryResponse): Event[] {
     const event = before && ofResize(before, after);
     const isRoutine = after.changes.length > 0 && after.changes.every(({ cause }) => cause === routine);
     if (event?.marks.length && !isRoutine) events.push(event);
+  }
+  for (const { changeTime, release, sentence: why } of releaseRaises) {
+    const text = `Only the pods of the release ${release}`;
+    events.push({ time: seconds(changeTime), title: "Resized", tone: "info", text, reasons: [why], marks: [memory] });
   }
   for (const { outcome, agent, message, reportTime, movedReplica } of reports) {
     const { text: title, tone } = movedReplica ? moved : byValue(outcomes, outcome);

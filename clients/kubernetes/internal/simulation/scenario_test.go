@@ -27,7 +27,7 @@ type scenario struct {
 var scenarios = mergeScenarios(
 	releaseScenarios, admissionScenarios, deployerScenarios, evictionScenarios, repairScenarios, cpuScenarios, autoscalerScenarios, sentenceScenarios,
 	minimumScenarios, keptRoomScenarios, loopScenarios, goalScenarios, leavingScenarios, badReleaseScenarios, jobScenarios, heapScenarios,
-	poolScenarios, followingScenarios, dryRunScenarios, forgeryScenarios(),
+	poolScenarios, followingScenarios, dryRunScenarios, rollbackScenarios, forgeryScenarios(),
 )
 
 func mergeScenarios(groups ...map[string]scenario) map[string]scenario {

@@ -620,12 +620,18 @@ REFRESH EVERY 1 HOUR OFFSET 5 MINUTE APPEND TO tidemark.service_usage
     `samples` UInt32
 )
 DEFINER = default SQL SECURITY DEFINER
-AS SELECT
+AS WITH
+    if(max(minutes) > 1, sum(last_minute - first_minute) / sumIf(minutes - 1, minutes > 0), 10) AS step,
+    minIf(first_minute, minutes > 0) AS begin_minute,
+    max(last_minute) AS end_minute,
+    least((end_minute - begin_minute) + step, 10) AS slot_minutes,
+    greatest(16000, 10 * cpu_millis) + 1 AS most_millis
+SELECT
     service,
     slot,
     toUInt16(least(countIf(minutes > 0), 65535)) AS cpu_replicas,
     toUInt32(arrayMax((m, c) -> if((2 * m) >= arrayMax(groupArray(minutes)), c, 0), groupArray(minutes), groupArray(cpu))) AS cpu_millis,
-    toUInt64(sum(cpu)) AS cpu_total_millis,
+    toUInt64(round(arraySum((millis, early, late) -> (greatest(arrayAvg(arrayFilter(m -> (m <= most_millis), millis)) - 1, 0) * (1 - ((if(early > step, early, 0) + if(late > step, late, 0)) / slot_minutes))), groupArray(sorted_millis), arrayMap(m -> (m - begin_minute), groupArray(first_minute)), arrayMap(m -> (end_minute - m), groupArray(last_minute))))) AS cpu_total_millis,
     toUInt16(least(max(throttled), 65535)) AS cpu_throttled_seconds,
     toUInt16(least(countIf(memory >= 1), 65535)) AS memory_replicas,
     toUInt64(max(memory)) AS memory_bytes,
@@ -645,6 +651,9 @@ FROM
         slot,
         replica,
         length(sorted_millis) AS minutes,
+        sorted_millis,
+        arrayFirstIndex(m -> (m > 0), by_minute) AS first_minute,
+        arrayLastIndex(m -> (m > 0), by_minute) AS last_minute,
         if(minutes = 0, 0, (sorted_millis[intDiv(minutes, 2) + 1]) - 1) AS cpu,
         arraySum(throttled_by_sample) AS throttled,
         maxIf(value, good AND (metric_name IN ('memory_resident_bytes', 'memory_query_peak_bytes'))) AS memory,
@@ -887,12 +896,18 @@ REFRESH EVERY 1 MINUTE APPEND TO tidemark.service_usage
     `samples` UInt32
 )
 DEFINER = default SQL SECURITY DEFINER
-AS SELECT
+AS WITH
+    if(max(minutes) > 1, sum(last_minute - first_minute) / sumIf(minutes - 1, minutes > 0), 10) AS step,
+    minIf(first_minute, minutes > 0) AS begin_minute,
+    max(last_minute) AS end_minute,
+    least((end_minute - begin_minute) + step, 10) AS slot_minutes,
+    greatest(16000, 10 * cpu_millis) + 1 AS most_millis
+SELECT
     service,
     slot,
     toUInt16(least(countIf(minutes > 0), 65535)) AS cpu_replicas,
     toUInt32(arrayMax((m, c) -> if((2 * m) >= arrayMax(groupArray(minutes)), c, 0), groupArray(minutes), groupArray(cpu))) AS cpu_millis,
-    toUInt64(sum(cpu)) AS cpu_total_millis,
+    toUInt64(round(arraySum((millis, early, late) -> (greatest(arrayAvg(arrayFilter(m -> (m <= most_millis), millis)) - 1, 0) * (1 - ((if(early > step, early, 0) + if(late > step, late, 0)) / slot_minutes))), groupArray(sorted_millis), arrayMap(m -> (m - begin_minute), groupArray(first_minute)), arrayMap(m -> (end_minute - m), groupArray(last_minute))))) AS cpu_total_millis,
     toUInt16(least(max(throttled), 65535)) AS cpu_throttled_seconds,
     toUInt16(least(countIf(memory >= 1), 65535)) AS memory_replicas,
     toUInt64(max(memory)) AS memory_bytes,
@@ -912,6 +927,9 @@ FROM
         slot,
         replica,
         length(sorted_millis) AS minutes,
+        sorted_millis,
+        arrayFirstIndex(m -> (m > 0), by_minute) AS first_minute,
+        arrayLastIndex(m -> (m > 0), by_minute) AS last_minute,
         if(minutes = 0, 0, (sorted_millis[intDiv(minutes, 2) + 1]) - 1) AS cpu,
         arraySum(throttled_by_sample) AS throttled,
         maxIf(value, good AND (metric_name IN ('memory_resident_bytes', 'memory_query_peak_bytes'))) AS memory,
@@ -961,12 +979,18 @@ REFRESH EVERY 1 MINUTE APPEND TO tidemark.service_usage
     `samples` UInt32
 )
 DEFINER = default SQL SECURITY DEFINER
-AS SELECT
+AS WITH
+    if(max(minutes) > 1, sum(last_minute - first_minute) / sumIf(minutes - 1, minutes > 0), 10) AS step,
+    minIf(first_minute, minutes > 0) AS begin_minute,
+    max(last_minute) AS end_minute,
+    least((end_minute - begin_minute) + step, 10) AS slot_minutes,
+    greatest(16000, 10 * cpu_millis) + 1 AS most_millis
+SELECT
     service,
     slot,
     toUInt16(least(countIf(minutes > 0), 65535)) AS cpu_replicas,
     toUInt32(arrayMax((m, c) -> if((2 * m) >= arrayMax(groupArray(minutes)), c, 0), groupArray(minutes), groupArray(cpu))) AS cpu_millis,
-    toUInt64(sum(cpu)) AS cpu_total_millis,
+    toUInt64(round(arraySum((millis, early, late) -> (greatest(arrayAvg(arrayFilter(m -> (m <= most_millis), millis)) - 1, 0) * (1 - ((if(early > step, early, 0) + if(late > step, late, 0)) / slot_minutes))), groupArray(sorted_millis), arrayMap(m -> (m - begin_minute), groupArray(first_minute)), arrayMap(m -> (end_minute - m), groupArray(last_minute))))) AS cpu_total_millis,
     toUInt16(least(max(throttled), 65535)) AS cpu_throttled_seconds,
     toUInt16(least(countIf(memory >= 1), 65535)) AS memory_replicas,
     toUInt64(max(memory)) AS memory_bytes,
@@ -986,6 +1010,9 @@ FROM
         slot,
         replica,
         length(sorted_millis) AS minutes,
+        sorted_millis,
+        arrayFirstIndex(m -> (m > 0), by_minute) AS first_minute,
+        arrayLastIndex(m -> (m > 0), by_minute) AS last_minute,
         if(minutes = 0, 0, (sorted_millis[intDiv(minutes, 2) + 1]) - 1) AS cpu,
         arraySum(throttled_by_sample) AS throttled,
         maxIf(value, good AND (metric_name IN ('memory_resident_bytes', 'memory_query_peak_bytes'))) AS memory,
@@ -1030,4 +1057,4 @@ AS SELECT
 FROM tidemark.service_trouble
 WHERE (metric_name IN ('direct_reads_percent', 'memory_eviction', 'memory_pressure_bytes', 'replica_crash', 'cpu_near_limit_cores', 'cpu_throttled_cores', 'cpu_saturated_cores', 'cpu_starved_cores')) AND (metric_name != 'memory_eviction');
 
-INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25]);
+INSERT INTO tidemark.schema_migrations (version) SELECT arrayJoin([2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,22,23,24,25,26]);

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
@@ -68,7 +69,7 @@ func TestUsageOfOddSamples(t *testing.T) {
 			s.CPUReplicas, s.CPUTotalMillis = 2, 4000
 		})},
 		{"a replica that has just started is busy with itself", minutes(slot, "1", cpu, 8, 8), with(func(s *recommender.Slot) {
-			s.CPUReplicas, s.CPUTotalMillis, s.CPUPeakMillis = 2, 10_000, 8000
+			s.CPUReplicas, s.CPUTotalMillis, s.CPUPeakMillis = 2, 3600, 8000
 		})},
 		{"repeated rows", slices.Concat(busy, minutes(slot, "0", throttled, 5, 7), minutes(slot, "0", throttled, 5, 7)), with(func(s *recommender.Slot) {
 			s.ThrottledSeconds, s.ThrottlingKnown = 12, true
@@ -97,6 +98,50 @@ func TestUsageOfOddSamples(t *testing.T) {
 			usage[1].Start = test.want[1].Start
 		}
 		require.Equal(t, test.want, usage, test.name)
+	}
+}
+
+func TestLoadIsTheCPUSecondsOfAllReplicasDividedByTheTime(t *testing.T) {
+	testenv.Slow(t)
+	slot := time.Now().Add(-5 * time.Hour).Truncate(recommender.SlotLength)
+	// ran returns the samples of a replica from one second of the slot to another.
+	ran := func(replica string, from, to, step int, cores float64) (samples []model.Sample) {
+		for second := from; second < to; second += step {
+			samples = append(samples, model.Sample{Replica: replica, Metric: model.MetricCPU, Time: slot.Add(time.Duration(second) * time.Second), Value: cores})
+		}
+		return samples
+	}
+	steady := ran("steady", 0, 600, 30, 0.4)
+	cases := map[string]struct {
+		replicas [][]model.Sample
+		want     int64
+	}{
+		"a rollout":                     {[][]model.Sample{steady, ran("old", 0, 180, 30, 0.4), ran("new", 180, 600, 30, 0.4)}, 800},
+		"a rollout with rare samples":   {[][]model.Sample{ran("old", 0, 360, 120, 0.8), ran("new", 360, 600, 120, 0.8)}, 800},
+		"an HPA adds pods":              {[][]model.Sample{steady, ran("1", 300, 600, 30, 0.4), ran("2", 480, 600, 30, 0.5)}, 700},
+		"one of two runs ends":          {[][]model.Sample{steady, ran("run", 0, 120, 30, 1)}, 600},
+		"a restart":                     {[][]model.Sample{steady, ran("1", 0, 240, 30, 0.4), ran("1", 270, 600, 30, 0.4)}, 800},
+		"a burst of two minutes":        {[][]model.Sample{ran("0", 0, 480, 30, 0.3), ran("0", 480, 600, 30, 1)}, 440},
+		"a burst of an idle replica":    {[][]model.Sample{ran("0", 0, 540, 60, 0), ran("0", 540, 600, 60, 8)}, 800},
+		"a burst of a large replica":    {[][]model.Sample{ran("0", 0, 540, 60, 10), ran("0", 540, 600, 60, 60)}, 15_000},
+		"samples at different times":    {[][]model.Sample{ran("0", 10, 600, 300, 0.4), ran("1", 290, 600, 300, 0.4)}, 800},
+		"one sample of each":            {[][]model.Sample{ran("0", 10, 11, 1, 0.4), ran("1", 290, 291, 1, 0.4)}, 800},
+		"the writer stops":              {[][]model.Sample{ran("0", 0, 180, 30, 0.4), ran("1", 20, 120, 30, 0.4)}, 800},
+		"an impossible sample":          {[][]model.Sample{steady, ran("steady", 100, 160, 30, 900)}, 400},
+		"nothing but an impossible one": {[][]model.Sample{steady, ran("new", 570, 600, 30, 900)}, 400},
+	}
+	db := newTables(t)
+	var samples []model.Sample
+	for name, test := range cases {
+		for _, sample := range slices.Concat(test.replicas...) {
+			sample.Service = name
+			samples = append(samples, sample)
+		}
+	}
+	require.NoError(t, db.SaveSamples(t.Context(), samples))
+	db.refresh(t)
+	for name, test := range cases {
+		assert.Equal(t, test.want, db.usage(t, name, time.Now())[0].CPUTotalMillis, name)
 	}
 }
 
@@ -179,7 +224,12 @@ func TestUsageEqualsANaiveComputation(t *testing.T) {
 		if h := histories[service]; h != nil {
 			usage = h.Usage
 		}
-		require.Equal(t, naiveUsage(samples), usage, "%s: %v", service, samples)
+		want := naiveUsage(samples)
+		for i := range min(len(want), len(usage)) { // The order of the additions decides how half a millicore is rounded.
+			require.InDelta(t, want[i].CPUTotalMillis, usage[i].CPUTotalMillis, 1, "%s: %v", service, samples)
+			want[i].CPUTotalMillis = usage[i].CPUTotalMillis
+		}
+		require.Equal(t, want, usage, "%s: %v", service, samples)
 	}
 }
 
@@ -213,9 +263,12 @@ func naiveUsage(samples []model.Sample) []recommender.Slot {
 			memory[k] = max(memory[k], int64(s.Value))
 		}
 	}
-	longest := map[int64]int{}
+	longest, measured := map[int64]int{}, map[int64][]map[int64]float64{}
 	for k, r := range replicas {
 		longest[k.start] = max(longest[k.start], len(r.cores))
+		if len(r.cores) > 0 {
+			measured[k.start] = append(measured[k.start], r.cores)
+		}
 	}
 	for k, r := range replicas {
 		slot := slots[k.start]
@@ -238,7 +291,6 @@ func naiveUsage(samples []model.Sample) []recommender.Slot {
 		slices.Sort(values)
 		millis := int64(math.Ceil(1000 * values[len(values)/2]))
 		slot.CPUReplicas++
-		slot.CPUTotalMillis += millis
 		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(1000*slices.Max(values))))
 		if 2*len(values) >= longest[k.start] {
 			slot.CPUMillis = max(slot.CPUMillis, millis)
@@ -250,6 +302,7 @@ func naiveUsage(samples []model.Sample) []recommender.Slot {
 	}
 	for _, slot := range slots {
 		slot.ThrottlingKnown = slot.ThrottlingKnown || throttled
+		slot.CPUTotalMillis = naiveLoad(measured[slot.Start], slot.CPUMillis)
 	}
 	var usage []recommender.Slot
 	for _, slot := range slots {
@@ -257,4 +310,37 @@ func naiveUsage(samples []model.Sample) []recommender.Slot {
 	}
 	slices.SortFunc(usage, func(a, b recommender.Slot) int { return cmp.Compare(a.Start, b.Start) })
 	return usage
+}
+
+// naiveLoad takes the cores of each replica by minute, and the median of the busiest one.
+func naiveLoad(replicas []map[int64]float64, busiestMillis int64) int64 {
+	begin, end, spans, gaps := math.Inf(1), 0.0, 0.0, 0.0
+	bounds := func(cores map[int64]float64) (first, last float64) {
+		minutes := slices.Sorted(maps.Keys(cores))
+		return float64(minutes[0]), float64(minutes[len(minutes)-1])
+	}
+	for _, cores := range replicas {
+		first, last := bounds(cores)
+		begin, end, spans, gaps = min(begin, first), max(end, last), spans+last-first, gaps+float64(len(cores)-1)
+	}
+	step, load := 10.0, 0.0
+	if gaps > 0 {
+		step = spans / gaps
+	}
+	for _, cores := range replicas {
+		var sum, count, absent float64
+		for _, value := range cores {
+			if 1000*value <= float64(max(16_000, 10*busiestMillis)) {
+				sum, count = sum+1000*value, count+1
+			}
+		}
+		first, last := bounds(cores)
+		for _, minutes := range []float64{first - begin, end - last} {
+			if minutes > step {
+				absent += minutes
+			}
+		}
+		load += sum / max(count, 1) * (1 - absent/min(end-begin+step, 10))
+	}
+	return int64(math.Round(load))
 }

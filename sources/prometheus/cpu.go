@@ -23,7 +23,11 @@ const (
 	cpuPeak          = "peaks of CPU usage"
 	cpuOfShort       = "CPU usage of short-lived containers"
 	cpuOfFirstSample = "CPU usage of new containers"
+	cpuOfAllRuns     = "CPU usage of restarted containers"
 )
+
+// cpuLoad names a value that completeCPU computes: a replica's CPU seconds in a slot, divided by the length of the slot.
+const cpuLoad = "CPU load"
 
 // cpuValues fills in the placeholders that depend on the scrape interval, and $cpu, which is the counter of CPU usage:
 //   - $minute is a window whose samples span about a minute.
@@ -78,7 +82,8 @@ func lastTermination(window string) string {
 
 // cpuHistoryQueries returns the queries for the CPU usage of whole slots, which completeCPU combines. queries are for all pods, and yield
 // the mean and the peak of each slot. ofStarts are only for the pods in which a container has started. They yield the usage while a new
-// container ran (cpuOfShort) and, if scrapes are rare, the usage up to its first sample (cpuOfFirstSample).
+// container ran (cpuOfShort), the mean of all its runs together (cpuOfAllRuns) and, if scrapes are rare, the usage up to its first sample
+// (cpuOfFirstSample).
 //
 // The subqueries read each series by itself, because an aggregation or a join at each step of a subquery would cost Prometheus ten times as
 // much.
@@ -92,6 +97,9 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 	ofStarts = map[string]string{
 		cpuOfShort: `max by ($container) (deriv($cpu[$step]) and resets($cpu[$step]) == 0 unless last_over_time($cpu[$lookback] offset ` +
 			promDuration(2*recommender.SlotLength) + `))`,
+		// After a restart, cAdvisor begins a new series with another label name. Series with the same name are copies, such as those of
+		// two Prometheus servers. One without a name may be a copy of any run, so it is left out.
+		cpuOfAllRuns: `sum by ($container) (max by ($container, name) (rate(container_cpu_usage_seconds_total{$real, name!=""}[$step])))`,
 	}
 	if scrape.lookback() > recommender.SlotLength { // A slot may have fewer than two samples.
 		queries[model.MetricCPU] += ` or max by ($container) (irate($cpu[$lookback]) and last_over_time($cpu[$slot]))`
@@ -113,29 +121,36 @@ func cpuHistoryQueries(scrape scrapeInterval) (queries, ofStarts map[string]stri
 	return queries, ofStarts
 }
 
-// completeCPU corrects the CPU usage of a replica that ran for only a part of a slot, and reports whether it ran at all. used has the
-// replica's values by query. If a replica used 1 core for two of the ten minutes, its mean is 0.2 and its cpuOfShort is 1. The mean is then
-// corrected to 1.
+// completeCPU corrects the CPU usage of a replica that ran for only a part of a slot, adds its load, and reports whether it ran at all.
+// used has the replica's values by query. If a replica used 1 core for two of the ten minutes, its mean is 0.2 and its cpuOfShort is 1. The
+// mean is then corrected to 1, which is what a replica needs. Its load stays 0.2, because other replicas did the work of the other minutes.
 //
 // older is the number of the service's replicas that have not just started. If there are any, a replica that ran for less than half of the
 // slot, like that one, keeps its low mean, because it shows only its start. The view in ClickHouse that makes slots from samples leaves
 // such a replica out too.
-func completeCPU(used map[string]float64, older int) bool {
+func completeCPU(used map[string]float64, older int, scrape scrapeInterval) bool {
 	mean, hasMean := used[model.MetricCPU]
 	peak, hasPeak := used[cpuPeak]
 	if first, isNew := used[cpuOfFirstSample]; isNew {
 		peak, hasPeak = max(peak, first), true
 	}
+	mean = max(mean, used[cpuOfAllRuns])
+	// A counter that has stepped back is hard to tell from a restart over a whole slot, if its container is not much older than that. The
+	// mean is then too high, which the peak shows, as it comes from shorter windows.
+	if hasPeak {
+		mean = min(mean, peak)
+	}
+	load := mean
 	_, hasMemory := used[model.MetricMemory]
 	switch {
 	// mean divided by the usage while it ran (cpuOfShort) is the share of the slot in which the replica ran.
 	case hasMean && (older == 0 || 2*mean >= used[cpuOfShort]):
 		mean = max(mean, used[cpuOfShort])
-	case !hasMean && hasPeak && hasMemory: // it has one sample
-		mean = peak
+	case !hasMean && hasPeak && hasMemory: // It has one sample, which stands for the time between two scrapes.
+		mean, load = peak, peak*min(1, time.Duration(scrape).Seconds()/recommender.SlotLength.Seconds())
 	case !hasMean:
 		return hasMemory
 	}
-	used[model.MetricCPU], used[cpuPeak] = mean, max(peak, mean)
+	used[model.MetricCPU], used[cpuPeak], used[cpuLoad] = mean, max(peak, mean), load
 	return true
 }

@@ -65,7 +65,7 @@ func (r *usageReader) askForSlots(ctx context.Context, from, to time.Time) (map[
 	if r.catalog.anyStored(r.catalog.isForeign) {
 		usual[unknownThrottling] = complete[unknownThrottling]
 	}
-	use, err := r.ask(ctx, usual, span, window)
+	use, err := r.askForRates(ctx, usual, span, window)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func (r *usageReader) saveSlots(ctx context.Context, use map[string]prommodel.Ma
 		return err
 	}
 	addSwap(use)
-	usage := f.slots(use)
+	usage := f.slots(use, cmp.Or(scrape, scrapeInterval(time.Minute)))
 	for _, slots := range usage {
 		r.noteHistory(time.Unix(slices.MinFunc(slots, func(a, b recommender.Slot) int { return cmp.Compare(a.Start, b.Start) }).Start, 0))
 	}

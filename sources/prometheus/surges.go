@@ -149,12 +149,13 @@ func (r *surgeReader) follow(f *fleet) {
 // the container's size may have become known only since then.
 func (r *surgeReader) read(ctx context.Context) error {
 	now, scrape := time.Now(), cmp.Or(r.cadvisor.last(), scrapeInterval(time.Minute))
-	answer, err := r.askOne(ctx, "shortages of CPU", surgeQuery(r.fleet.scrape), now, time.Duration(scrape)+scrape.lastScrape())
+	const name = "shortages of CPU"
+	answers, err := r.askForRates(ctx, map[string]string{name: surgeQuery(r.fleet.scrape)}, at(now), time.Duration(scrape)+scrape.lastScrape())
 	if err != nil {
 		return err
 	}
 	figures := map[containerID]map[prommodel.LabelValue]float64{}
-	for _, series := range answer {
+	for _, series := range answers[name] {
 		id := containerOf(series.Metric)
 		if figures[id] == nil {
 			figures[id] = map[prommodel.LabelValue]float64{}

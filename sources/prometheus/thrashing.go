@@ -58,7 +58,7 @@ func (r *usageReader) readLoads(ctx context.Context, span promapi.Range, scrape 
 	for _, series := range []string{reads, readBytes, writes} {
 		queries[series] = "sum by ($container) (" + rate("$container, device", series) + ") and " + waiting
 	}
-	return r.ask(ctx, queries, span, scrape.lookback())
+	return r.askForRates(ctx, queries, span, scrape.lookback())
 }
 
 // thrashingSignals returns the signals for the containers that lose much time to reads, and the detectors for the next read. answers is the

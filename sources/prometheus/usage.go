@@ -268,7 +268,7 @@ func (r *usageReader) askForSamples(ctx context.Context, span promapi.Range, scr
 	if !r.catalog.anyStored(r.catalog.isForeign) {
 		delete(queries, unknownThrottling)
 	}
-	use, err := r.ask(ctx, queries, span, scrape.lookback())
+	use, err := r.askForRates(ctx, queries, span, scrape.lookback())
 	if err != nil {
 		return nil, err
 	}
@@ -320,7 +320,7 @@ func (f *fleet) samples(use map[string]prommodel.Matrix, before []containerSampl
 }
 
 // slots returns what the services used in each ten minutes. A value is that of the ten minutes before it.
-func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.Slot {
+func (f *fleet) slots(use map[string]prommodel.Matrix, scrape scrapeInterval) map[string][]recommender.Slot {
 	values := map[moment]map[string]float64{} // by metric
 	for metric, matrix := range use {
 		for _, series := range matrix {
@@ -352,7 +352,7 @@ func (f *fleet) slots(use map[string]prommodel.Matrix) map[string][]recommender.
 	slots := map[string]map[int64]*recommender.Slot{}
 	for key, used := range values {
 		service := f.byContainer[key.container]
-		if service == nil || !completeCPU(used, steadyReplicas[step{service, key.time}]) {
+		if service == nil || !completeCPU(used, steadyReplicas[step{service, key.time}], scrape) {
 			continue // The container belongs to no service, or did not run in this slot.
 		}
 		start := key.time.Time().Add(-recommender.SlotLength).Unix()
@@ -383,10 +383,10 @@ func addUse(slot *recommender.Slot, metric string, value float64) {
 	const mostCores = 10_000
 	switch {
 	case metric == model.MetricCPU && value >= 0 && value < mostCores:
-		millis := int64(math.Ceil(1000 * value))
 		slot.CPUReplicas++
-		slot.CPUTotalMillis += millis
-		slot.CPUMillis = max(slot.CPUMillis, millis)
+		slot.CPUMillis = max(slot.CPUMillis, int64(math.Ceil(1000*value)))
+	case metric == cpuLoad && value >= 0 && value < mostCores:
+		slot.CPUTotalMillis += int64(math.Ceil(1000 * value))
 	case metric == cpuPeak && value >= 0 && value < mostCores:
 		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(1000*value)))
 	case metric == model.MetricMemory && value >= 1 && value < float64(size.MaxMemoryBytes):

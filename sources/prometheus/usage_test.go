@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -211,6 +212,53 @@ func TestHistoryHasTheCPUBeforeAFirstScrape(t *testing.T) {
 			peak = max(peak, slot.CPUPeakMillis)
 		}
 		require.InDelta(t, 1000, peak, 100, service)
+	}
+}
+
+// In each case, something happens three minutes into the same slot. A replica uses 0.4 cores while it runs.
+func TestLoadIsTheCPUSecondsOfAllPodsDividedByTheSlot(t *testing.T) {
+	t.Parallel()
+	slot := time.Now().Truncate(recommender.SlotLength).Add(-time.Hour)
+	event := slot.Add(3*time.Minute + 15*time.Second)
+	cases := map[string]struct {
+		kind   string
+		after  func(*workload)
+		millis int64
+	}{
+		"steady":  {"Deployment", func(*workload) {}, 800},
+		"rollout": {"Deployment", func(w *workload) { w.Revision, w.Started = 1, event }, 800},
+		"hpa":     {"Deployment", func(w *workload) { w.Replicas, w.PodStarted = 4, map[int]time.Time{2: event, 3: event} }, 1340},
+		"restart": {"Deployment", func(w *workload) {
+			w.Restarts, w.ContainerID, w.PodStarted = 1, "second", map[int]time.Time{0: event, 1: event}
+		}, 800},
+		"reset": {"Deployment", func(w *workload) { w.Restarts, w.PodStarted = 1, map[int]time.Time{0: event, 1: event} }, 800},
+		"run":   {"CronJob", func(w *workload) { w.Finished = "Completed" }, 260},
+	}
+	var workloads []workload
+	var services []string
+	for name, test := range cases {
+		services = append(services, "shop/"+name)
+		workloads = append(workloads, database(name, func(w *workload) {
+			w.Kind, w.Replicas, w.UsedCPU, w.ContainerID, w.Started = test.kind, 2, 0.4, "first", slot.Add(-2*time.Hour)
+			if test.kind == "CronJob" {
+				w.Started = slot.Add(-15 * time.Minute)
+			}
+			w.At = func(w *workload, now time.Time) {
+				if now.Before(w.Started) {
+					w.Replicas = 0
+				} else if now.After(event) {
+					test.after(w)
+				}
+			}
+		}))
+	}
+	s := newSite(t)
+	s.start(prometheustest.Start(t, prometheustest.NewCluster(workloads...), prometheustest.Config{History: 2 * time.Hour}).URL)
+	s.awaitServices(services...)
+	for name, test := range cases {
+		got := s.history("shop/" + name).Since(slot)[0]
+		assert.InEpsilon(t, test.millis, got.CPUTotalMillis, 0.05, name)
+		assert.InEpsilon(t, 400, got.CPUPeakMillis, 0.05, name)
 	}
 }
 

@@ -43,6 +43,11 @@ type Workload struct {
 	Periods, ThrottledPeriods float64 // in a second; by default it is active in 10
 	Stalled                   float64 // the share of the time; 0 if the series is missing
 	ExtraCPUSeconds           float64 // used since the start, on top of UsedCPU
+	// CounterLag is how old the values of cAdvisor's counters are, as when they come from another Prometheus than the sample before.
+	CounterLag  time.Duration
+	ContainerID string // the label name of cAdvisor's series, which a restart changes; none if it is empty
+	// PodStarted replaces Started in the counters of some replicas, by their index.
+	PodStarted map[int]time.Time
 	// Finished is why the containers have ended for good, such as Completed or OOMKilled. The pods stay. Those of a CronJob belong
 	// to the run that began at Started.
 	Finished   string
@@ -244,11 +249,12 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 	if w.NoCache {
 		cache = 0
 	}
-	seconds := now.Sub(time.Unix(1_700_000_000, 0)).Seconds()
-	if !w.Started.IsZero() && !w.Started.After(now) {
-		seconds = now.Sub(w.Started).Seconds()
-	}
 	for i, pod := range w.pods() {
+		started := cmp.Or(w.PodStarted[i], w.Started)
+		if started.IsZero() || started.After(now) {
+			started = time.Unix(1_700_000_000, 0)
+		}
+		seconds := (now.Sub(started) - w.CounterLag).Seconds()
 		usedCPU := w.UsedCPU
 		if len(w.Nodes) > 0 {
 			usedCPU = cmp.Or(w.UsedCPUOn[w.Nodes[i%len(w.Nodes)]], usedCPU)
@@ -276,6 +282,9 @@ func (w *Workload) measure(f output, now time.Time, timestamp string) {
 				continue
 			}
 			labels := fmt.Sprintf(`%s,pod=%q,container=%q`, w.scope(), pod, container.name)
+			if w.ContainerID != "" {
+				labels += fmt.Sprintf(",name=%q", w.ContainerID)
+			}
 			f.add("container_cpu_usage_seconds_total", labels, container.cpu*seconds+w.ExtraCPUSeconds, timestamp)
 			if w.CPULimit > 0 && !container.isOther {
 				f.add("container_cpu_cfs_periods_total", labels, cmp.Or(w.Periods, 10)*seconds, timestamp)

@@ -93,6 +93,7 @@ type measurement struct {
 
 	rss, workingSet, activeFile, usage, cache, swap, memoryLimit float64
 	periodSeconds                                                float64 // the length of a CFS period, to which a CPU quota applies
+	nodeCores                                                    float64 // the capacity of the node, which is not from cAdvisor; 0 if it is unknown
 
 	// These are counters, which only rise while the cgroup exists.
 	oomEvents, memoryWaitSeconds, ioWaitSeconds, reads, readBytes          float64
@@ -245,8 +246,12 @@ func (m *measurement) loadSince(before *measurement, memoryLimit int64) kube.Dis
 	}
 }
 
-// cpuSince returns the CPU load since an earlier measurement, and false if the counters were reset. A rate is 0 if one of the two
-// measurements lacks its series.
+// maxNodeUsage is the highest usage that is believed, as a multiple of the node's cores. It is above 1, because the time of a measurement
+// is not exact.
+const maxNodeUsage = 1.5
+
+// cpuSince returns the CPU load since an earlier measurement, and false if the counters were reset or the load is impossible. A rate is 0
+// if one of the two measurements lacks its series.
 func (m *measurement) cpuSince(before *cpuCounters) (kube.CPULoad, bool) {
 	rate := func(s series, increase float64) float64 {
 		if !(before.has & m.has).includes(s) {
@@ -261,6 +266,10 @@ func (m *measurement) cpuSince(before *cpuCounters) (kube.CPULoad, bool) {
 		From: before.time, To: m.time, Cores: rate(cpuSeries, m.cpuSeconds-before.cpuSeconds),
 		Throttled: min(1, rate(throttledSeries, period*(m.throttledPeriods-before.throttledPeriods))),
 		Stalled:   min(1, rate(stalledSeries, m.stalledSeconds-before.stalledSeconds)),
+	}
+	// If one measurement has a counter that is too low, such as 0, all that is missing from it seems to be used before the next one.
+	if m.nodeCores > 0 && load.Cores > maxNodeUsage*m.nodeCores {
+		return load, false
 	}
 	periodsWereReset := m.periods < before.periods || m.throttledPeriods < before.throttledPeriods
 	return load, m.cpuSeconds >= before.cpuSeconds && !periodsWereReset

@@ -100,6 +100,19 @@ func TestThrottlingIsWallTimeAndOnlyAShortageSignals(t *testing.T) {
 	l.wantSamples("prod/db", model.MetricStarting)
 }
 
+func TestUsageAboveTheCoresOfTheNodeIsNeitherSampleNorShortage(t *testing.T) {
+	t.Parallel()
+	l := newCPULab(t, func(_ *lab, template *corev1.PodTemplateSpec) {
+		delete(template.Spec.Containers[0].Resources.Limits, "cpu")
+	})
+	l.use(50, 60, 0, 0)
+	l.use(30, -100, 0, 0) // The counter is 0 in one measurement.
+	l.use(30, 101, 0, 0.9)
+	l.use(30, 0.5, 0, 0)
+	l.wantSamples("prod/db", model.MetricCPU, 60, 0.5)
+	l.wantSamples("prod/db", model.MetricCPUStarved)
+}
+
 func TestStartupBoostIsNeitherSizeNorShortage(t *testing.T) {
 	t.Parallel()
 	l := newCPULab(t, func(_ *lab, template *corev1.PodTemplateSpec) {

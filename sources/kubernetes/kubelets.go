@@ -295,6 +295,7 @@ func (s *source) takeScrape(k *kubelet, result scrape, err error) {
 			// m is nil if the scrape does not have the container.
 			k.missing |= s.checkSeriesLocked(r, i, m)
 			if m != nil {
+				m.nodeCores = float64(k.inPool.Capacity.CPUMillis) / 1000
 				signals, before := r.measure(i, *m, s.started)
 				if before != nil { // cAdvisor has measured again since the last scrape.
 					s.checkCPULocked(k, r, i, before, m)

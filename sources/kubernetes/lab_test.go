@@ -124,6 +124,7 @@ func (l *lab) addNode(name string, metrics http.HandlerFunc) string {
 	l.t.Cleanup(kubelet.Close)
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{corev1.LabelOSStable: "linux"}}}
 	node.Status.Allocatable = corev1.ResourceList{"cpu": resource.MustParse("64"), "memory": resource.MustParse("256Gi")}
+	node.Status.Capacity = node.Status.Allocatable
 	node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "127.0.0.1"}}
 	node.Status.DaemonEndpoints.KubeletEndpoint.Port = int32(kubelet.Listener.Addr().(*net.TCPAddr).Port)
 	_, err := l.Client.CoreV1().Nodes().Create(l.t.Context(), node, metav1.CreateOptions{})

@@ -60,7 +60,7 @@ func replayable(service model.Service, h *model.History) *backtest.Service {
 		Pods: model.PodsOf(service.Workload), Settings: h.Settings,
 	}
 	replayed.Provisioned.Replicas = max(1, service.Size.Replicas)
-	for _, slot := range h.Usage {
+	for _, slot := range model.WithoutCPUSpikes(&h.History).Usage {
 		replayed.Samples = append(replayed.Samples, samplesOf(slot, replayed.Provisioned.Replicas)...)
 	}
 	return replayed

@@ -26,3 +26,12 @@ func TestBacktestOfStoredUsageHasThePeakOfEachSlot(t *testing.T) {
 		require.Equal(t, []int64{slot.Start, 300, max(300, slot.CPUPeakMillis), 1 << 30}, []int64{got.Start, got.CPUMillis, got.CPUPeakMillis, got.MemoryBytes})
 	}
 }
+
+func TestBacktestOfStoredUsageHasNoImpossiblePeak(t *testing.T) {
+	var h model.History
+	h.Usage = []recommender.Slot{{Start: 1_800_000_000, CPUMillis: 300, CPUPeakMillis: 900_000, CPUReplicas: 1}}
+
+	replayed := replayable(model.Service{Name: "shop/web"}, &h).Usage()
+
+	require.EqualValues(t, 300, replayed[0].CPUPeakMillis)
+}

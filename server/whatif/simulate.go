@@ -53,6 +53,7 @@ func ReadFork(ctx context.Context, tables Tables, service string, h recommender.
 	if h.Usage, err = tables.Slots(ctx, service, periodStart.Add(-window), h.Now); err != nil {
 		return fork, err
 	}
+	h.Usage = model.CPUBoundOf(&h).WithoutSpikes(h.Usage)
 	if len(h.Since(periodStart)) == 0 {
 		return fork, fmt.Errorf("%w: the service has no usage in this period", ErrCannotSimulate)
 	}

@@ -54,7 +54,7 @@ func New(resource size.Resource, h *recommender.History, r *tidemarkv1.Recommend
 	h, _ = h.WithoutRollbacks()
 	format := func(amount int64) string { return report.FormatAmount(resource, amount) }
 	s := scale{begin: h.Now.Add(-recommender.Window), end: h.Now, top: 1}
-	usage, above := usageOf(resource, h)
+	usage, above := usageOf(resource, model.WithoutCPUSpikes(h))
 	if len(usage) > 0 && usage[0].from.Before(s.end) {
 		s.begin = usage[0].from
 	}

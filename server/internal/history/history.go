@@ -136,15 +136,20 @@ func (s *Service) GetHistory(ctx context.Context, request *tidemarkv1.GetHistory
 
 	response := &tidemarkv1.GetHistoryResponse{StartTime: timestamppb.New(q.start), EndTime: timestamppb.New(q.end)}
 	response.Overrides = s.readOverrides(ctx, q)
+	h, err := s.readSizes(ctx, q.service, now)
+	if err != nil {
+		return nil, err
+	}
+	bound := model.CPUBoundOf(&h.History)
 	var thinnedSignals, cutRecords bool
 	var records []*tidemarkv1.Recommendation
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.Go(func() (err error) {
-		response.Usage, err = s.readUsage(ctx, q)
+		response.Usage, err = s.readUsage(ctx, q, bound)
 		return err
 	})
 	reads.Go(func() (err error) {
-		thinnedSignals, err = s.addSizesAndSignals(ctx, q, now, response)
+		thinnedSignals, err = s.addSizesAndSignals(ctx, q, h, response)
 		return err
 	})
 	reads.Go(func() (err error) {
@@ -203,11 +208,7 @@ func (s *Service) readSizes(ctx context.Context, service string, now time.Time) 
 	return h, err
 }
 
-func (s *Service) addSizesAndSignals(ctx context.Context, q query, now time.Time, response *tidemarkv1.GetHistoryResponse) (thinned bool, err error) {
-	h, err := s.readSizes(ctx, q.service, now)
-	if err != nil {
-		return false, err
-	}
+func (s *Service) addSizesAndSignals(ctx context.Context, q query, h *model.History, response *tidemarkv1.GetHistoryResponse) (thinned bool, err error) {
 	// Authors works out who made each change of size. For that it needs the policy, and what AddFacts derives from the labels.
 	model.AddFacts(h)
 	p := evaluation.PolicyFor(s.policies(), q.service, h.Workload, h.Labels)

@@ -170,6 +170,26 @@ func TestEightDaysStillShowASurgeOfAMinute(t *testing.T) {
 	require.Nil(t, usageAt(h, old.Add(day)).CpuPeakMillis)
 }
 
+func TestImpossibleSampleOfCPUIsInNoChart(t *testing.T) {
+	s := start(t, server.Config{})
+	s.saveUsage(orders, steady(s.hour.Add(-day), s.hour))
+	var samples []model.Sample
+	for minute, cores := range []float64{1, 1, 900, 3, 1} {
+		for _, first := range []time.Time{s.hour.Add(-time.Hour), s.hour.Add(-10 * time.Minute)} {
+			samples = append(samples, sample("a", model.MetricCPU, first.Add(time.Duration(minute)*time.Minute), cores))
+		}
+	}
+	s.saveSamples(samples...)
+
+	for _, period := range []time.Duration{2 * time.Hour, 8 * day} {
+		var highest int32
+		for _, point := range s.history(s.hour, period, 0).GetUsage() {
+			highest = max(highest, point.GetCpuMillis(), point.GetCpuPeakMillis())
+		}
+		require.EqualValues(t, 3000, highest, period)
+	}
+}
+
 func TestShortPeriodShowsSamplesAndFallsBackToSlots(t *testing.T) {
 	s := start(t, server.Config{})
 	begin := s.hour.Add(-30 * time.Minute)

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/tidemark-project/tidemark/internal/model"
 	tidemarkv1 "github.com/tidemark-project/tidemark/proto/tidemark/v1"
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
@@ -34,17 +35,18 @@ const (
 )
 
 // readUsage returns the usage in the period of a query. For a short period it uses samples. For a long one it uses slots, and samples only
-// for the newest slots, because ClickHouse computes slots only once a minute.
-func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePoint, error) {
+// for the newest slots, because ClickHouse computes slots only once a minute. It leaves out spikes of CPU above the bound.
+func (s *Service) readUsage(ctx context.Context, q query, bound model.CPUBound) ([]*tidemarkv1.UsagePoint, error) {
 	g := newGrid(q)
 	first := floor(g.start, slotSeconds)
 	slots, err := s.tables.Slots(ctx, q.service, time.Unix(first, 0), q.end)
 	if err != nil {
 		return nil, err
 	}
+	slots = bound.WithoutSpikes(slots)
 	if g.step < slotSeconds { // The chart is finer than the slots.
 		series, err := s.tables.Series(ctx, q.service, time.Unix(first-slotSeconds, 0), q.horizon, g.step)
-		usage, caches := splitCaches(series)
+		usage, caches := splitCaches(withoutSpikes(series, bound))
 		g.addSamples(usage, slots)
 		g.addCache(slots, caches)
 		return g.points(), err
@@ -55,10 +57,28 @@ func (s *Service) readUsage(ctx context.Context, q query) ([]*tidemarkv1.UsagePo
 		first = max(first, slots[len(slots)-1].Start-slotSeconds)
 	}
 	minutes, err := s.tables.Series(ctx, q.service, time.Unix(first, 0), q.horizon, 60)
-	usage, _ := splitCaches(minutes)
+	usage, _ := splitCaches(withoutSpikes(minutes, bound))
 	g.addSlots(slots, usage)
 	g.addCache(slots, nil)
 	return g.points(), err
+}
+
+// withoutSpikes returns the series without the samples of CPU that are above the bound, and far above the median of their replica.
+func withoutSpikes(all []clickhouse.Series, bound model.CPUBound) []clickhouse.Series {
+	kept := slices.Clone(all)
+	for i, series := range all {
+		if series.Resource != size.CPU {
+			continue
+		}
+		median := recommender.Percentile(slices.Clone(series.Amounts), 0.5)
+		kept[i].Times, kept[i].Amounts = nil, nil
+		for j, millis := range series.Amounts {
+			if !bound.IsSpike(millis, median) {
+				kept[i].Times, kept[i].Amounts = append(kept[i].Times, series.Times[j]), append(kept[i].Amounts, millis)
+			}
+		}
+	}
+	return kept
 }
 
 // splitCaches separates the series of CPU and memory usage from those of the page cache. A series is the samples of one replica.

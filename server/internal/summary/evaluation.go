@@ -78,6 +78,7 @@ func (e *Evaluation) IsEvaluated() bool { return e.evaluateTime != 0 }
 // over all services.
 func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth float64) *Usage {
 	h, rolledBack := h.WithoutRollbacks()
+	h = model.WithoutCPUSpikes(h)
 	var sum savings.Amount
 	var cpuSlots, memorySlots, peakCPU, peakMemory int64
 	isPool := model.IsPool(labels)

@@ -30,6 +30,14 @@ func TestUsageSkipsMissingAndImpossibleValues(t *testing.T) {
 	require.Equal(t, want, usage)
 }
 
+func TestSpikeOfCPURaisesNeitherThePeakNorTheMean(t *testing.T) {
+	calm := recommender.Slot{CPUReplicas: 1, CPUMillis: 400, CPUTotalMillis: 400}
+	spike := recommender.Slot{CPUReplicas: 1, CPUMillis: 90_000, CPUTotalMillis: 90_000, CPUPeakMillis: 900_000}
+	usage := summary.UsageOf(&recommender.History{Usage: []recommender.Slot{calm, spike, calm}}, nil, 0)
+	require.EqualValues(t, 400, usage.PeakCPUMillis)
+	require.InDelta(t, 400, usage.Mean.CPUMillis, 0)
+}
+
 func TestTimeWithoutReplicasCountsAsNoUsage(t *testing.T) {
 	usage := summary.UsageOf(&recommender.History{
 		Now:     time.Unix(2400, 0),

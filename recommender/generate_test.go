@@ -90,9 +90,25 @@ func drawHistory(t *rapid.T) *recommender.History {
 		h.Signals = append(h.Signals, recommender.Signal{Time: at, Kill: rapid.Bool().Draw(t, "kill"), MemoryBytes: sizeAt(h, at).MemoryBytes})
 	}
 	slices.SortFunc(h.Signals, func(a, b recommender.Signal) int { return a.Time.Compare(b.Time) })
+	drawPeaks(t, h)
 	drawIncidents(t, h)
 	drawDatabase(t, h)
 	return h
+}
+
+// drawPeaks adds one-minute peaks of CPU, unless the source knows none, and marks the slots in which a replica was starting.
+func drawPeaks(t *rapid.T, h *recommender.History) {
+	factor := rapid.SampledFrom([]float64{0, 1, 1.3, 4}).Draw(t, "peak by median")
+	every := rapid.SampledFrom([]int{1, 6, 100}).Draw(t, "slots from peak to peak")
+	release := rapid.SampledFrom([]int{0, 0, 3, 150}).Draw(t, "slots since the last release")
+	for i := range h.Usage {
+		slot, age := &h.Usage[i], len(h.Usage)-i
+		if i%every == 0 {
+			had := sizeAt(h, time.Unix(slot.Start, 0)).CPUMillis
+			slot.CPUPeakMillis = min(int64(factor*float64(slot.CPUMillis)), max(had, slot.CPUMillis))
+		}
+		slot.Starting = age <= release && age > release-3
+	}
 }
 
 // drawTimes draws when something has happened, oldest first. Nothing expires within the next minutes.

@@ -13,20 +13,20 @@ import (
 // request and the number of replicas. Arrays of three are indexed by size.Resource.
 //
 // A decision is made in these steps. In the example, a service has 8Gi of memory.
-//  1. prepareFacts collects the facts: the policy, the history, and what follows from those two alone.
+//  1. readHistory settles what can be believed of the history. prepareFacts then collects the facts: the policy, that history, and what
+//     follows from those two alone.
 //  2. decideFromFacts finds the floors. Each is the least that the service should have for one cause. Say that a past OOM kill asks for
 //     2.9Gi.
 //  3. recommend applies the policy's rule, a formula that turns the usage into an amount, say 2Gi. Caps may lower that amount, and floors
 //     raise it, which gives the Need of 2.9Gi. Rounding to a size that the policy allows gives Recommended, say 3Gi.
 //  4. findTarget applies the guardrails, which hold back what may not change yet. That gives the Target, which an agent (the component that
 //     resizes pods) applies now. During a cool-down, the service stays at 8Gi.
-//  5. decideFromFacts and Decide fill in the other fields, such as the explanations and the advice.
+//  5. decideFromFacts fills in the explanations, and addReports the advice and the estimates (report.go).
 //
-// Some steps run again on changed input, to learn what the size would be without something:
+// For the target, some steps run again on changed input, to learn what the size would be without something:
 //   - without an override that has ended (prepareFacts). An override is a size that a person has set for a time: a pin (a chosen size) or a
 //     minimum;
-//   - without temporary CPU, which is added for a surge of load and taken back afterwards. The rest is lasting CPU (decideFromFacts);
-//   - without the floors that stand for missing knowledge or a forbidden restart, which gives Provisional (findTarget).
+//   - without temporary CPU, which is added for a surge of load and taken back afterwards. The rest is lasting CPU (decideFromFacts).
 
 // Decision is how big a service should be, and why.
 type Decision struct {
@@ -172,47 +172,60 @@ var guardrails = []guardrail{
 	{delays: planAhead, exemptsRescue: true},
 }
 
-// Decide says how big the service should be. The package's documentation describes the stages.
+// Decide says how big the service should be, and adds the reports that people and exports read. The package's documentation describes the
+// stages.
 func Decide(p *Policy, h *History) Decision {
+	return allStages.decideAndReport(p, h, (*stages).addReports)
+}
+
+// DecideTarget is Decide without the reports, for callers that only apply the target, such as a backtest. It leaves Provisional, Overrides,
+// EarlierReleases, Advice and Replay empty.
+func DecideTarget(p *Policy, h *History) Decision {
+	return allStages.decideAndReport(p, h, func(*stages, *draft, input) {})
+}
+
+// input is what a decision was made from.
+type input struct {
+	policy   *Policy
+	reported *History // as the caller of Decide has passed it
+	enforced *History // the same without the signals that the policy only observes
+	observed []string // the names of those kinds of signals
+	read     *History // what readHistory has made of enforced
+}
+
+// decideAndReport reads the history, decides, and passes the result to a function that may add reports to it.
+func (s *stages) decideAndReport(p *Policy, h *History, report func(*stages, *draft, input)) Decision {
 	if h.Group != "" { // The service is a further group of another service's replicas, and is sized in the decision for that one.
 		return keepGroup(p, h)
 	}
 	// A signal is an event such as an OOM kill. Kinds of signals that the policy only observes must not affect the size, so they are left
-	// out of the history. enforced is the history that remains.
-	enforced, observed := p.Signals.split(h)
+	// out of the history.
+	in := input{policy: p, reported: h}
+	in.enforced, in.observed = p.Signals.split(h)
 	if len(p.Groups.Templates) > 0 {
-		d := decideGroups(p, enforced)
+		d := decideGroups(p, in.enforced)
 		d.addRemarks(p)
 		return d
 	}
-	f := allStages.prepareFacts(p, enforced)
-	d := allStages.decideFromFacts(f)
-	d.setOverrideSizes(p, enforced)
-	d.noteEarlierReleases(p, enforced)
-	d.Advice = append(adviseSmallerHeap(p, h, &d), f.autoscalerAdvice(&d)...)
-	d.Replay = f.replayedReplicas(&d)
-	if len(observed) > 0 {
-		// Decide once more with all signals, to tell people what enforcing them would change.
-		enforcing := *p
-		enforcing.Signals = SignalModes{}
-		d.noteObserved(observed, decide(&enforcing, h, &allStages))
-	}
+	in.read = readHistory(p, in.enforced)
+	d := s.decide(p, in.read)
+	report(s, d, in)
 	d.addRemarks(p)
-	return d
+	return d.Decision
 }
 
-// decide runs the stages once, without what Decide adds before and after them.
-func decide(p *Policy, h *History, s *stages) Decision {
-	return s.decideFromFacts(s.prepareFacts(p, h))
+// decide runs the stages that follow readHistory, without the reports.
+func (s *stages) decide(p *Policy, read *History) *draft {
+	return s.decideFromFacts(s.prepareFacts(p, read))
 }
 
 // prepareFacts returns the facts for a decision. When an override ends, the service may return at once to the size that it had before,
 // which is called a revert. Whether it does depends on what the service would need without the override. So prepareFacts may run the stages
 // once more, on a history and a policy without the override.
 func (s *stages) prepareFacts(p *Policy, h *History) *facts {
-	f := newFacts(p, *h)
+	f := newFacts(p, h)
 	f.revertEndedOverrides(h, func(without *History) Decision {
-		return s.decideFromFacts(newFacts(p.withoutMinHours().withoutTeamsMin(size.Resources[:]...), *without))
+		return s.decideFromFacts(newFacts(p.withoutMinHours().withoutTeamsMin(size.Resources[:]...), without)).Decision
 	})
 	// After a team's minimum has ended, the service may go back only a part of the way, to what it needs now.
 	f.revertTeamMinimumsPartly(s)
@@ -220,7 +233,7 @@ func (s *stages) prepareFacts(p *Policy, h *History) *facts {
 }
 
 // decideFromFacts finds the floors, computes the recommended size and the target, and fills in the rest of the decision.
-func (s *stages) decideFromFacts(f *facts) Decision {
+func (s *stages) decideFromFacts(f *facts) *draft {
 	// If the mode no longer lets Tidemark change CPU, the service first has to give back any temporary CPU that it still has.
 	f, floors := f.withoutForbiddenTemporaryCPU(f.findFloors(s.floors))
 	d := s.findTarget(f, floors)
@@ -230,7 +243,9 @@ func (s *stages) decideFromFacts(f *facts) Decision {
 	raisesLimitTemporarily := followsLoadInPlace && d.raisesCPULimit() && d.overrideCause(size.CPU) != reason.TeamMinimum
 	if d.isSurging() || raisesLimitTemporarily {
 		// A part of the CPU is temporary. A second run without that part gives the lasting size, which belongs in templates and reports.
-		d.noteLasting(&s.findTarget(f.withoutSurge(floors)).Decision)
+		without := s.findTarget(f.withoutSurge(floors))
+		d.noteLasting(&without.Decision)
+		d.estimate = without.estimate
 	}
 	for _, r := range size.Resources {
 		d.Verdicts[r] = d.verdict(r)
@@ -247,7 +262,7 @@ func (s *stages) decideFromFacts(f *facts) Decision {
 	d.noteRoutine()
 	d.KilledMemoryBytes, d.FollowedUsage = f.history.killedMemory(), f.followedUsage()
 	d.Reasons = append(d.Reasons, d.remarks...)
-	return d.Decision
+	return d
 }
 
 // needsRestart reports whether the target lowers memory that running replicas may rely on, such as for a heap that was sized at their
@@ -265,29 +280,15 @@ func (d *draft) needsRestart() bool {
 	return d.isProbingCache() && d.probeNeedsRestart()
 }
 
-// findTarget returns a draft with the recommended size, the target, and the partial and provisional sizes.
+// findTarget returns a draft with the recommended size, the target, and the partial size.
 func (s *stages) findTarget(f *facts, floors []Floor) *draft {
 	d := s.recommend(f, floors)
 	d.applyGuardrails(s.guardrails)
 	if part := d.limitToMaxChange(d.Recommended); part != d.Recommended {
 		d.Partial, d.PartialLimits = part, d.limitsFor(part)
 	}
-	if slices.ContainsFunc(d.Reasons, isProvisional) {
-		others := slices.DeleteFunc(slices.Clone(floors), func(floor Floor) bool { return isProvisional(floor.Cause) })
-		if estimate := s.recommend(f, others).Recommended; estimate != d.Recommended {
-			d.Provisional = estimate
-		}
-	}
+	d.estimate = d.prepareEstimate(floors)
 	return d
-}
-
-// isProvisional reports whether Decision.Provisional ignores a reason against a scale-down, such as a gap in the usage (isGap). It is false
-// if so few runs of the service were measured that even an estimate would be a guess.
-func isProvisional(hold Reason) bool {
-	if IsBarelySeen(hold) {
-		return false
-	}
-	return isGap(hold) || slices.Contains([]string{reason.NewService, reason.SettingUnknown, reason.NeedsRestart}, hold.Code)
 }
 
 // recommend returns a draft with the size that the rule and the floors ask for.
@@ -323,6 +324,8 @@ type draft struct {
 	isLimitHeld    [3]bool     // by resource: the guardrail that holds the request also holds the limit
 	heldBy         [3]Reason   // by resource: the first guardrail that holds its change back
 	limitedBy      [3]Finding  // by resource: the maximum or the cap that gives it less than it needs
+
+	estimate *estimate // what Provisional is computed from, or nil if no floor that it ignores matters
 }
 
 func newDraft(f *facts) *draft {

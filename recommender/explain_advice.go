@@ -55,7 +55,7 @@ const (
 //
 // A setting is the memory that the container's program is configured to use, such as -Xmx. EffectiveSettings lists its reported values,
 // oldest first. Window is the last 8 days.
-func adviseSmallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
+func (s *stages) adviseSmallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
 	settings := h.EffectiveSettings()
 	if len(settings) == 0 || d.Modes.Memory == ModeOff || !h.mayAdviseHeap(settings) {
 		return nil
@@ -70,7 +70,7 @@ func adviseSmallerHeap(p *Policy, h *History, d *Decision) []OwnerAdvice {
 	for i := range withAdvice.Settings {
 		withAdvice.Settings[i].resize(advised)
 	}
-	newDecision := decide(p, &withAdvice, &allStages)
+	newDecision := s.decide(p, &withAdvice)
 	freed := d.Recommended.MemoryBytes - newDecision.Recommended.MemoryBytes
 	// Withheld means that the scale-down would not be made, because the policy forbids it or the data are in doubt.
 	if newDecision.Withheld[size.Memory] || freed < max(leastFreedBytes, times(leastFreedShare, d.Recommended.MemoryBytes)) {
@@ -93,16 +93,11 @@ func (h *History) mayAdviseHeap(settings []Setting) bool {
 	isRecentOtherValue := func(then Setting) bool {
 		return h.Now.Sub(then.LastSeen) < Window && math.Abs(float64(then.Bytes-s.Bytes)) > settingTolerance*float64(s.Bytes)
 	}
-	isRecentIncident := func(t Incident) bool {
-		return slices.Contains([]IncidentKind{IncidentCrash, IncidentEviction, IncidentThrashing}, t.Kind) && h.Now.Sub(t.Time) < Window
-	}
 	switch {
 	case !s.Heap, s.Mode == SettingFollows:
 		return false // The setting is a cache, or it is a share of the memory limit and so shrinks with the limit.
 	case h.Pods.Stateful:
 		return false // The heap of a database may hold a cache that is not warm yet.
-	case len(h.Signals) > 0, len(h.NearLimit) > 0, slices.ContainsFunc(h.Incidents, isRecentIncident):
-		return false // A replica ran short of memory or crashed, so it may have been stopped before it reached its peak.
 	case slices.ContainsFunc(settings, isRecentOtherValue):
 		return false // A part of the usage was measured with another heap size.
 	default:
@@ -110,6 +105,15 @@ func (h *History) mayAdviseHeap(settings []Setting) bool {
 		// it is full.
 		return !heapWasLowered(settings)
 	}
+}
+
+// hasRunShortOfMemory reports whether a replica has run short of memory or crashed. It may then have been stopped before it reached its
+// peak, so the usage does not show how much heap it needs.
+func (h *History) hasRunShortOfMemory() bool {
+	isRecentIncident := func(t Incident) bool {
+		return slices.Contains([]IncidentKind{IncidentCrash, IncidentEviction, IncidentThrashing}, t.Kind) && h.Now.Sub(t.Time) < Window
+	}
+	return len(h.Signals) > 0 || len(h.NearLimit) > 0 || slices.ContainsFunc(h.Incidents, isRecentIncident)
 }
 
 // heapWasLowered reports whether the latest of the settings is a fixed heap that was larger before.
@@ -131,7 +135,7 @@ func (h *History) hasStableMemory(peak int64) bool {
 		}
 	}
 	earlier := h.Usage[:len(h.Usage)-len(h.Since(h.Now.Add(-2*day)))]
-	return known >= week && peak <= WithHeadroom(h.memoryPeak(earlier), heapGrowth)
+	return known >= week && peak <= WithHeadroom(memoryPeak(earlier), heapGrowth)
 }
 
 // roundHeapUp rounds up to one of eight even steps between two powers of two, such as 1024, 1152, 1280 MiB and so on.

@@ -47,11 +47,14 @@ type Finding struct {
 	End time.Time
 	// Release names the release that was short of memory, if it matters which one that was.
 	Release string
+	// IsBarelySeen says that too few of the service's runs were measured. Only the message says how few.
+	IsBarelySeen bool
 }
 
 // findingOf returns the cause of a floor as a Finding. It uses the short form of the floor's message if there is one.
 func (d *draft) findingOf(floor *Floor) Finding {
 	found := Finding{Reason: Reason{floor.Cause.Code, cmp.Or(floor.brief, floor.Cause.Message)}, Amount: floor.evidence, Release: floor.release}
+	found.IsBarelySeen = floor.lack == lacksRuns
 	// During a revert, d.pins holds a pin that the recommender has made itself, and floorPin is the person's pin whose end matters.
 	if pin := d.pins[floor.Resource]; pin != nil && found.Code == reason.Pinned {
 		found.End = cmp.Or(pin.floorPin, pin).End
@@ -222,7 +225,7 @@ func (d *draft) verdictOfUnchanged(r size.Resource) Verdict {
 	needed := d.highestFloor(r, func(f *Floor) bool { return f.kind == kindNeed && keeps(f) })
 	// The floor that sets the amount wins even so, unless it is a provisional hold, such as that for a new service or for gaps in the data.
 	deciding := d.highestFloor(r, func(f *Floor) bool { return f.Decides })
-	if deciding != nil && !isProvisional(deciding.Cause) {
+	if deciding != nil && !deciding.isProvisional() {
 		needed = deciding
 	}
 	// A size that the owner has chosen comes first. If a person raised memory after an OOM kill, that is the later decision, and the kill

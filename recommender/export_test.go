@@ -40,10 +40,11 @@ func without[F any](name string, functions []F) []F {
 
 // DecideWithout is Decide without one of the Guards.
 func DecideWithout(name string, p *Policy, h *History) Decision {
-	return decide(p, h, &stages{
+	s := &stages{
 		caps: without(name, allStages.caps), floors: without(name, allStages.floors), remarks: without(name, allStages.remarks),
 		guardrails: slices.DeleteFunc(slices.Clone(guardrails), func(g guardrail) bool { return g.name() == name }),
-	})
+	}
+	return s.decideAndReport(p, h, (*stages).addReports)
 }
 
 // DecideShuffled is Decide with the floors found in another order.
@@ -51,18 +52,14 @@ func DecideShuffled(seed uint64, p *Policy, h *History) Decision {
 	s := allStages
 	s.floors = slices.Clone(s.floors)
 	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(s.floors), reflect.Swapper(s.floors))
-	f := s.prepareFacts(p, h)
-	d := s.decideFromFacts(f)
-	d.setOverrideSizes(p, h)
-	d.Advice, d.Replay = f.autoscalerAdvice(&d), f.replayedReplicas(&d)
-	return d
+	return s.decideAndReport(p, h, (*stages).addReports)
 }
 
 // FloorsByFunction returns the floors that each function finds, before the caps.
 func FloorsByFunction(p *Policy, h *History) map[string][]Floor {
 	floors := map[string][]Floor{}
 	for _, find := range floorFuncs {
-		floors[nameOf(find)] = newFacts(p, *h).findFloors([]floorFunc{find})
+		floors[nameOf(find)] = newFacts(p, readHistory(p, h)).findFloors([]floorFunc{find})
 	}
 	return floors
 }

@@ -4,9 +4,9 @@ import (
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// This file has the first stage of Decide, which prepares the inputs of all later stages. newFacts copies the history of a service, takes
-// out the events that must not count, and adapts the policy to the service. It also asks the policy's rule, which computes a need from the
-// usage. Later stages raise that need to the floors. Each floor is the least that a service should have for one cause, such as an OOM kill.
+// This file has the second stage of Decide, which applies the policy to the history that the first stage has read (past.go). newFacts adapts
+// the policy to the service, and finds the overrides in force. It also asks the policy's rule, which computes a need from the usage. Later
+// stages raise that need to the floors. Each floor is the least that a service should have for one cause, such as an OOM kill.
 //
 // A request "follows the load" if it is resized often and in place, to track the recent usage. Three methods sound alike:
 //   - changesInPlace is about the whole pod. It says that ordinary changes must not restart a replica.
@@ -29,11 +29,6 @@ type facts struct {
 
 	pins            [3]*Pin            // the pin that decides each resource, or nil
 	overridePeriods [3]*overridePeriod // the changes that overrides have made, if the present amount still comes from them, or nil
-	adoptedRequests [2]int64           // CPU and memory: an override's request that a person has since written into the manifest, or 0
-
-	releases         releaseLog        // which releases have run when; nil unless the running releases have changed
-	abandonedPeriods []abandonedPeriod // when the releases ran that have been rolled back
-	lastRolledBack   *release          // the release that was rolled back last, among those whose signals were dropped, or nil
 
 	// revertsUnsized is true for a resource that the rule does not size, and whose need is the amount from before an override.
 	revertsUnsized [3]bool
@@ -57,28 +52,26 @@ type facts struct {
 	cachedKnowsCache *bool
 }
 
-// newFacts prepares a copy of the history, and asks the rule what the service needs. The order of the calls matters, because each may read
-// what those above it have set.
-func newFacts(p *Policy, h History) *facts {
+// newFacts asks the rule what the service needs. The history must come from readHistory, and is not changed. The order of the calls
+// matters, because each may read what those above it have set.
+func newFacts(p *Policy, read *History) *facts {
+	if read.isMadeUp {
+		madeUp := *read.reported
+		madeUp.Changes, madeUp.Current, madeUp.Limits, madeUp.Pins = read.Changes, read.Current, read.Limits, read.Pins
+		read = readHistory(p, &madeUp)
+	}
+	h := *read
 	// Widen the policy's bounds, so that a team's settings do not obstruct a pin, and a default maximum does not shrink a larger service.
 	f := &facts{policy: p.forPins(&h).withSoftMaxRaisedTo(h.Current), history: &h}
 
 	// Decide whether the CPU request follows the load. The rule's settings (traits) may ask for that. It may also be allowed because the
 	// HPA has an averageValue target, and so ignores the request. In two cases the request has to stay steady anyway (needsCalmCPU): the
 	// node capacity that it frees may be gone for good, or an HPA scales on CPU utilization.
-	f.policyForLimits, h.traits = f.policy, p.Traits()
+	f.policyForLimits = f.policy
 	h.needsCalmCPU = f.mayLoseNodeCapacity() || h.Autoscaler.scalesBy(size.CPU)
 	h.traits.FollowsLoad = (h.traits.FollowsLoad || f.followsUnderAverageValue()) && !h.needsCalmCPU
-	h.noteMissingSeries()
 
-	// Prepare the past sizes, because everything else reads them. These calls find who made each change, drop the signals of releases that
-	// were rolled back, and find which amounts came from overrides. Finding who made a change needs all signals, so it comes first.
-	h.Changes = attributeChanges(p, &h)
-	f.forgetAbandonedReleases()
-	h.lasting = withoutTemporaryCPU(h.Changes)
-	f.findAdoptions()
 	f.findOverridePeriods()
-	h.memoryPeakInWindow = h.MemoryPeak(h.Now.Add(-h.traits.MemoryWindow))
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
 	h.needsCPUHeadroom = f.needsCPUHeadroom()
 

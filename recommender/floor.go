@@ -41,10 +41,11 @@ type Floor struct {
 	Decides bool
 
 	kind             floorKind
-	isRenewedByUsage bool  // it comes from the latest usage, so End moves on with each ten minutes of data
-	isAlwaysReported bool  // the cause is among the reasons even if the floor changes nothing
-	cap              int64 // the memory capacity at which its raises stop; 0 means memoryBudget.cap
-	request          int64 // the request that satisfies the floor; set by resolve
+	lack             dataLack // the data that a hold waits for, where its code does not tell
+	isRenewedByUsage bool     // it comes from the latest usage, so End moves on with each ten minutes of data
+	isAlwaysReported bool     // the cause is among the reasons even if the floor changes nothing
+	cap              int64    // the memory capacity at which its raises stop; 0 means memoryBudget.cap
+	request          int64    // the request that satisfies the floor; set by resolve
 
 	evidence int64  // the number that the cause is about, such as the limit that was too low; 0 if there is none
 	brief    string // replaces a message that is too long to be a part of a sentence

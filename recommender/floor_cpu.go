@@ -220,7 +220,7 @@ func (f *facts) shortages() (all []cpuShortage) {
 			slot := &slots[i]
 			throttled := slot.ThrottledSeconds >= atLimitThrottled
 			switch {
-			case slot.CPUMillis > past.mostCPU && !throttled: // Usage is above the size, so there is no limit, or the value is wrong.
+			case slot.CPUMillis > past.mostCPU && !throttled: // Usage is above the size, so no limit has held it back.
 			case slot.atLimit(past.cpuLimit) && f.isHandledByTemporaryCPU(slot): // This needs no lasting raise.
 			case past.isPastStartTime && slot.atLimit(past.cpuLimit):
 				if ongoing == nil {
@@ -355,9 +355,7 @@ func (f *facts) highestPeak(slots []Slot) (ofAll, ofStarts usagePeak) {
 			if limit > ofAll.limit {
 				ofAll = usagePeak{slots[i].Start, usage, limit}
 			}
-			// One start is enough for a floor, so a sample in the wrong unit must not pass for one.
-			isImpossible := past.cpuLimit > 0 && usage > maxGrowth*max(highestLimit, past.cpuLimit)
-			if isStart && !isImpossible && limit > ofStarts.limit {
+			if isStart && limit > ofStarts.limit {
 				ofStarts = usagePeak{slots[i].Start, usage, limit}
 			}
 		}

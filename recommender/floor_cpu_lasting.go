@@ -324,8 +324,8 @@ func (d *draft) noteLasting(without *Decision) {
 		// The surge has only begun, so a lasting raise that is due anyway counts as the lasting part of the target.
 		d.Lasting.Target = cpuOf(without.Target, without.TargetLimits).atLeast(d.lastingCPU).atMost(target)
 	}
-	// The estimate for reports (Provisional) and the part of a change that is allowed at once (Partial) must have no temporary CPU.
-	d.Provisional, d.Partial, d.PartialLimits = without.Provisional, without.Partial, without.PartialLimits
+	// The part of a change that is allowed at once (Partial) must have no temporary CPU.
+	d.Partial, d.PartialLimits = without.Partial, without.PartialLimits
 	// If no CPU turns out to be temporary, Lasting is cleared. An urgent raise for a surge is the exception: it stays temporary even if a
 	// lasting raise covers it, because it would otherwise be queued together with the raises for OOM kills.
 	isUrgentSurge := d.isUrgent(size.CPU) && !d.isRescue(size.CPU)

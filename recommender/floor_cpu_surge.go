@@ -108,14 +108,10 @@ func (f *facts) floorExtension(signal Incident) time.Duration {
 	return signalRepeat - window // No raise has been applied yet, so the floors last until the next signal is due.
 }
 
-// cpuSignals returns the signals of CPU shortage after a time. A signal that names more CPU than the service can have had is probably in
-// the wrong unit, and is left out.
+// cpuSignals returns the signals of CPU shortage after a time.
 func (f *facts) cpuSignals(after time.Time) (signals []Incident) {
 	for _, t := range f.history.Incidents {
-		if !t.Kind.IsCPU() || !t.Time.After(after) {
-			continue
-		}
-		if t.CPUMillis <= max(maxGrowth*f.ownersCPU().capacity(), f.history.capacity(size.CPU)) {
+		if t.Kind.IsCPU() && t.Time.After(after) {
 			signals = append(signals, t)
 		}
 	}

@@ -3,7 +3,6 @@ package recommender
 import (
 	"cmp"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/recommender/reason"
@@ -41,13 +40,15 @@ const (
 // untilMeasured says what ends a hold for missing data.
 const untilMeasured = "; it waits until all replicas have reported usage for the last 3 hours, and for 90 % of the last 8 days"
 
-const notInBytes = "it seems to use nearly no memory; samples must be in bytes"
+// dataLack says which data a hold waits for.
+type dataLack int
 
-// isGap reports whether the only cause of a hold is gaps in the usage, so that the remaining data are enough to estimate a size. If a whole
-// series is missing, such as that of the page cache, or if the unit is wrong, an estimate would be too low.
-func isGap(hold Reason) bool {
-	return hold.Code == reason.MissingData && strings.HasSuffix(hold.Message, untilMeasured) && !strings.Contains(hold.Message, notInBytes)
-}
+const (
+	lacksNothing dataLack = iota
+	lacksSlots            // the usage has gaps, and the remaining slots are enough to estimate a size
+	lacksSeries           // a whole series is missing or in the wrong unit, so an estimate would be too low
+	lacksRuns             // too few runs of the service were measured, even for an estimate
+)
 
 // missingData forbids a scale-down while a part of the service's usage is unknown. A replica that reports nothing need not be idle.
 func missingData(f *facts) (floors []Floor) {
@@ -55,8 +56,10 @@ func missingData(f *facts) (floors []Floor) {
 		if !f.ruleSizes(r) {
 			continue
 		}
-		if missing := f.history.describeMissingData(r); missing != "" {
-			floors = append(floors, f.hold(r, Reason{reason.MissingData, missing}, time.Time{}))
+		if missing, lack := f.history.describeMissingData(r); lack != lacksNothing {
+			floor := f.hold(r, Reason{reason.MissingData, missing}, time.Time{})
+			floor.lack = lack
+			floors = append(floors, floor)
 		}
 	}
 	return floors
@@ -74,22 +77,34 @@ func (h *History) noteMissingSeries() {
 	}
 }
 
-// describeMissingData says which missing data forbid scaling a resource down, and until when. It returns "" if none do. Replicas depend on
-// both CPU and memory.
-func (h *History) describeMissingData(r size.Resource) string {
+// describeMissingData says which missing data forbid scaling a resource down, and until when. Replicas depend on both CPU and memory.
+func (h *History) describeMissingData(r size.Resource) (string, dataLack) {
 	if r == size.Replicas {
-		return cmp.Or(h.describeMissingData(size.CPU), h.describeMissingData(size.Memory))
+		if missing, lack := h.describeMissingData(size.CPU); lack != lacksNothing {
+			return missing, lack
+		}
+		return h.describeMissingData(size.Memory)
 	}
 	if table := h.MissingTables[r]; table != "" {
-		return fmt.Sprintf("the ClickHouse table %s cannot be used; it waits until that is repaired, as tidemark status describes", table)
+		return fmt.Sprintf("the ClickHouse table %s cannot be used; it waits until that is repaired, as tidemark status describes", table), lacksSeries
 	}
 	if series := h.MissingSeries[r]; series != "" {
-		return fmt.Sprintf("its source lacks the data of %.200q; it waits until that arrives", series)
+		return fmt.Sprintf("its source lacks the data of %.200q; it waits until that arrives", series), lacksSeries
 	}
-	if missing := h.describeMissingUsage(r); missing != "" {
-		return missing + untilMeasured
+	if gaps := h.describeMissingUsage(r); gaps != "" {
+		return gaps + untilMeasured, lacksSlots
 	}
-	return ""
+	if r == size.Memory && h.usesNearlyNoMemory() {
+		return "it seems to use nearly no memory; samples must be in bytes" + untilMeasured, lacksSeries
+	}
+	return "", lacksNothing
+}
+
+// usesNearlyNoMemory reports whether the memory usage is too low to be in bytes. Pods that only reserve capacity really use
+// nearly none.
+func (h *History) usesNearlyNoMemory() bool {
+	isLow := float64(h.memoryPeakInWindow) < leastMemoryShare*float64(h.Current.MemoryBytes)
+	return isLow && !h.isPlaceholder()
 }
 
 // describeMissingUsage says which part of the usage of CPU or memory is unknown. It returns "" if enough is known for a scale-down.
@@ -114,10 +129,6 @@ func (h *History) describeMissingUsage(r size.Resource) string {
 			r, c.fewest, c.replicas, int64(c.silent)*slotSeconds/60, Date(time.Unix(c.firstSilent, 0)))
 	case c.seen < minCoverage*c.expected:
 		return fmt.Sprintf("only %.0f %% of its %s usage in the last %s is known", 100*c.seen/c.expected, r, h.DescribeWindow(Window))
-	case h.isPlaceholder(): // Pods that only reserve capacity really use nearly no memory.
-		return ""
-	case r == size.Memory && float64(h.memoryPeakInWindow) < leastMemoryShare*float64(h.Current.MemoryBytes):
-		return notInBytes
 	default:
 		return ""
 	}
@@ -281,7 +292,7 @@ func unknownUsage(d *draft, r size.Resource) Reason {
 	if r == size.Memory || d.raises(r) || d.Recommended.Get(r) >= d.Need.Get(r) {
 		return Reason{}
 	}
-	if missing := d.history.describeMissingData(r); missing != "" {
+	if missing, lack := d.history.describeMissingData(r); lack != lacksNothing {
 		return Reason{reason.MissingData, fmt.Sprintf("no scale-down of %s to the policy's maximum: %s", r, missing)}
 	}
 	if until := d.history.knownSince(Window).Add(newServiceCPU); r == size.CPU && d.history.Now.Before(until) {
@@ -301,9 +312,7 @@ func implausibleUsage(d *draft, r size.Resource) Reason {
 	if r == size.CPU { // Floors of CPU derive from the size. Only the rule's amount derives from the usage.
 		need = d.ruleNeed.Size.CPUMillis
 	}
-	isTooMuchCPU := r == size.CPU && need >= max(16_000, 10*capacity)
-	isTooMuchMemory := r == size.Memory && need >= max(64<<30, 100*capacity)
-	if !isTooMuchCPU && !isTooMuchMemory {
+	if r == size.Replicas || need < unlikelyUsage(r, capacity) {
 		return Reason{}
 	}
 	if capacity == 0 || d.ruleNeed.Advised {

@@ -3,7 +3,6 @@ package recommender
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tidemark-project/tidemark/internal/text/phrase"
@@ -30,10 +29,6 @@ const (
 // untilSeen ends the message of a hold from barelySeen, and says what the hold waits for.
 const untilSeen = ", so its peak may have been missed; it waits for 30 minutes of whole runs that last 3 minutes or more"
 
-// IsBarelySeen reports whether a scale-down is held because too few of the service's runs were measured. There is then too little data even
-// for an estimate of its size.
-func IsBarelySeen(hold Reason) bool { return strings.HasSuffix(hold.Message, untilSeen) }
-
 // barelySeen forbids a scale-down of a service that runs only at times, until enough of its runs have been measured.
 func barelySeen(f *facts) (floors []Floor) {
 	h := f.history
@@ -42,7 +37,9 @@ func barelySeen(f *facts) (floors []Floor) {
 			continue
 		}
 		if little := h.describeTooFewRuns(r); little != "" {
-			floors = append(floors, f.holdLasting(r, Reason{reason.NewService, little + untilSeen}, time.Time{}))
+			floor := f.holdLasting(r, Reason{reason.NewService, little + untilSeen}, time.Time{})
+			floor.lack = lacksRuns
+			floors = append(floors, floor)
 		}
 	}
 	return floors

@@ -1,7 +1,6 @@
 package recommender
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -31,6 +30,8 @@ type Incident struct {
 	LostPercent int64
 	// MayBeKill says that the cause of a crash is unknown, so that it may have been an OOM kill.
 	MayBeKill bool
+
+	reportedBytes int64 // for an eviction, what the source gave as MemoryBytes; set by readHistory, which corrects that field
 }
 
 // IncidentKind says what happened.
@@ -76,7 +77,7 @@ func evictionFloor(f *facts) []Floor {
 	var worst Incident
 	var most int64
 	for _, eviction := range h.recentIncidents(IncidentEviction) {
-		need := h.usageAtEviction(eviction)
+		need := eviction.MemoryBytes
 		if limit := h.Limits.MemoryBytes; limit > 0 && need > limit {
 			// The limit has been lowered or added since the eviction. A request that reaches the limit would push the limit up. The request
 			// would then follow the new limit, and so on.
@@ -89,18 +90,10 @@ func evictionFloor(f *facts) []Floor {
 	if most == 0 {
 		return nil
 	}
-	message := fmt.Sprintf("its node ran out of memory and evicted a replica that used %s on %s", GiB(worst.MemoryBytes), Date(worst.Time))
+	message := fmt.Sprintf("its node ran out of memory and evicted a replica that used %s on %s", GiB(worst.reportedBytes), Date(worst.Time))
 	return []Floor{{
 		Resource: size.Memory, Amount: most, Cause: Reason{reason.EvictedForMemory, message}, End: worst.Time.Add(h.traits.MemoryWindow), Urgent: true,
 	}}
-}
-
-// usageAtEviction returns the memory usage that an eviction reports, but at most the limit and eight times the request of that time.
-// Otherwise one wrong sample could ask for a whole node, or raise the request to each new limit in turn.
-func (h *History) usageAtEviction(eviction Incident) int64 {
-	// A request or a limit of 0 is not set, and so bounds nothing.
-	sizeThen := h.changeAt(eviction.Time)
-	return min(eviction.MemoryBytes, cmp.Or(maxGrowth*sizeThen.Size.MemoryBytes, uncapped), cmp.Or(sizeThen.Limits.MemoryBytes, uncapped))
 }
 
 // holdAfterIncidents forbids a scale-down of memory while repeated crashes, a restart of unknown cause, an eviction or thrashing are within

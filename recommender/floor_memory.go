@@ -109,14 +109,14 @@ func (f *facts) usageCap() int64 {
 	}
 }
 
-// DescribeMemoryPeak returns the result of MemoryPeak as a part of a sentence. It mentions any higher value that MemoryPeak has ignored.
+// DescribeMemoryPeak returns the result of MemoryPeak as a part of a sentence. It mentions a higher sample that is not believed.
 func (h *History) DescribeMemoryPeak(since time.Time) string {
-	peak := h.MemoryPeak(since)
-	outlier := h.lastSlot(since, func(slot *Slot) bool { return slot.MemoryBytes > peak })
+	peak, ignored := h.MemoryPeak(since), &h.ignoredMemory
+	isHigher := ignored.MemoryBytes > peak && GiB(ignored.MemoryBytes) != GiB(peak)
 	switch {
-	case outlier != nil && GiB(outlier.MemoryBytes) != GiB(peak):
-		return fmt.Sprintf("%s, apart from one peak of %s on %s, which is ignored until usage passes its size a second time",
-			GiB(peak), GiB(outlier.MemoryBytes), Date(time.Unix(outlier.Start, 0)))
+	case isHigher && ignored.Start >= since.Unix():
+		return fmt.Sprintf("%s, apart from one peak of %s on %s, which is ignored until other samples confirm it",
+			GiB(peak), GiB(ignored.MemoryBytes), Date(time.Unix(ignored.Start, 0)))
 	case slices.ContainsFunc(h.Signals, func(s Signal) bool { return s.Kill && !s.Time.Before(since) }):
 		return GiB(peak) + ", except when it was OOM-killed"
 	default:
@@ -125,37 +125,13 @@ func (h *History) DescribeMemoryPeak(since time.Time) string {
 }
 
 // MemoryPeak returns the highest memory usage of any replica since the given time.
-//
-// A value above the capacity of its time may be a wrong sample, so the highest such value is ignored and the second highest counts. An OOM
-// kill at that time confirms a value of up to twice the capacity.
 func (h *History) MemoryPeak(since time.Time) int64 {
-	if h.memoryPeakInWindow > 0 && since.Equal(h.Now.Add(-h.traits.MemoryWindow)) {
-		return h.memoryPeakInWindow
-	}
-	return h.memoryPeak(slotsFrom(h.OlderUsage, since.Unix()), h.Since(since))
+	return max(memoryPeak(slotsFrom(h.OlderUsage, since.Unix())), memoryPeak(h.Since(since)))
 }
 
-// memoryPeak is MemoryPeak for the given lists of slots. Within it, peak is the highest plausible value, and highest and second are the two
-// highest values above the capacity of their time.
-func (h *History) memoryPeak(groups ...[]Slot) int64 {
-	var peak, highest, second int64
-	for _, slots := range groups {
-		for past, slots := range h.slotRuns(slots) {
-			plausible := past.mostMemory
-			if past.killed {
-				plausible *= 2
-			}
-			for i := range slots {
-				switch use := slots[i].MemoryBytes; {
-				case use <= plausible:
-					peak = max(peak, use)
-				case use > highest:
-					highest, second = use, highest
-				default:
-					second = max(second, use)
-				}
-			}
-		}
+func memoryPeak(slots []Slot) (peak int64) {
+	for i := range slots {
+		peak = max(peak, slots[i].MemoryBytes)
 	}
-	return max(peak, second)
+	return peak
 }

@@ -153,7 +153,7 @@ func limitAbovePeak(f *facts) []Floor {
 func (h *History) cameNearPeakDaily(peak int64) bool {
 	for ago := time.Duration(0); ago < fillTime; ago += day {
 		slots := h.Since(h.Now.Add(-ago - day))
-		if h.memoryPeak(slots[:len(slots)-len(h.Since(h.Now.Add(-ago)))]) < peak*3/4 {
+		if memoryPeak(slots[:len(slots)-len(h.Since(h.Now.Add(-ago)))]) < peak*3/4 {
 			return false
 		}
 	}

@@ -84,11 +84,9 @@ func (f *facts) wholeCacheFloor() (floor Floor, cache int64) {
 		return Floor{}, 0
 	}
 	h, window := f.history, min(f.history.traits.MemoryWindow, Window)
-	// memoryPeakInWindow leaves out a single implausible sample, so the min keeps such a sample out of the total too.
-	total := func(slot *Slot) int64 { return min(slot.MemoryBytes, h.memoryPeakInWindow) + slot.CacheBytes }
 	peak, slots := &Slot{}, h.Since(h.Now.Add(-window))
 	for i := range slots {
-		if total(&slots[i]) > total(peak) {
+		if slots[i].workingSet() > peak.workingSet() {
 			peak = &slots[i]
 		}
 	}
@@ -104,8 +102,8 @@ func (f *facts) wholeCacheFloor() (floor Floor, cache int64) {
 		message = fmt.Sprintf("kept: a page cache of %s was reported on %s, which is more than its limit of %s", GiB(cache), Date(at), Amount(size.Memory, limit))
 		cache = limit
 	}
-	need := min(h.Current.MemoryBytes, WithHeadroom(total(peak), cacheHeadroom))
-	end := h.leavesWindow(window, func(slot *Slot) bool { return WithHeadroom(total(slot), cacheHeadroom) >= need })
+	need := min(h.Current.MemoryBytes, WithHeadroom(peak.workingSet(), cacheHeadroom))
+	end := h.leavesWindow(window, func(slot *Slot) bool { return WithHeadroom(slot.workingSet(), cacheHeadroom) >= need })
 	return Floor{Resource: size.Memory, Amount: need, Cause: Reason{reason.PageCache, message}, End: end}, cache
 }
 

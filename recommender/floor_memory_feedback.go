@@ -76,9 +76,9 @@ func (h *History) fillsWhatItGets(share float64) bool {
 			continue
 		}
 		slotsAfter := h.Since(raise.time)
-		peakBefore := float64(h.memoryPeak(h.Usage[:len(h.Usage)-len(slotsAfter)])) // 0 if the raise is older than the usage data
+		peakBefore := float64(memoryPeak(h.Usage[:len(h.Usage)-len(slotsAfter)])) // 0 if the raise is older than the usage data
 		firstDays := slotsAfter[:min(len(slotsAfter), int(fillTime/SlotLength))]
-		filled := float64(h.memoryPeak(firstDays))
+		filled := float64(memoryPeak(firstDays))
 		// A short spike that happens to follow a raise does not show a cache, so only usage that stayed high for an hour counts. Dividing
 		// by cacheTrough allows for the dips of a full cache. The plain peak counts in two cases: after the second raise in a row, when the
 		// spike is hardly a coincidence, and in the first two hours, when it is too early to tell.
@@ -115,7 +115,7 @@ func sustainedPeak(slots []Slot) (peak int64) {
 func (h *History) filledLastRaise() bool {
 	last := h.lastCapacityChange()
 	after := h.Since(last.Truncate(SlotLength))
-	peak := h.memoryPeak(after[:min(len(after), int(fillTime/SlotLength))])
+	peak := memoryPeak(after[:min(len(after), int(fillTime/SlotLength))])
 	return !last.IsZero() && peak > times(fullMemory, h.Current.MemoryBytes)
 }
 
@@ -166,8 +166,8 @@ func (h *History) memoryBeforeUsageFell() int64 {
 		return 0
 	}
 	slots := h.Since(h.Now.Add(-h.scaleToMemoryWindow(Window)))
-	peakBefore := h.memoryPeak(slots[:len(slots)-len(h.Since(weekAgo))])
-	peakAfter := h.memoryPeak(h.Since(lastResize.Add(time.Hour))) // After an hour, all replicas have the new size.
+	peakBefore := memoryPeak(slots[:len(slots)-len(h.Since(weekAgo))])
+	peakAfter := memoryPeak(h.Since(lastResize.Add(time.Hour))) // After an hour, all replicas have the new size.
 	// Compare the share by which the request fell with the share by which the peak fell. They have to agree within a fifth.
 	taken := 1 - float64(h.Current.MemoryBytes)/float64(earlier)
 	fallen := 1 - float64(peakAfter)/float64(peakBefore)

@@ -13,13 +13,13 @@ import (
 // This file raises memory when a service runs out of it. For example, a replica is OOM-killed at a limit of 1 GiB. That gives a floor (the
 // least that the service should have) of 1.2 GiB, which lasts for 90 days. The raise is a rescue: it is urgent, and skips cool-downs.
 //
-// The file has three parts:
+// The file has two parts:
 //  1. The floors. oomFloors answers an OOM kill or a refusal (the program itself has rejected requests for lack of memory). Both are in
 //     History.Signals. nearLimitFloor answers a warning that usage is about to reach the limit, which is in History.NearLimit.
 //  2. The checks for when raises do not help. reportOOMCap, reportChangeNotApplied and reportOOMLoop only tell people. unlikelyKills holds
 //     back a raise for kills that are probably not real.
-//  3. MemoryAt, which says at which capacity a signal counts, because the amount in a signal can be wrong. The capacity is the memory
-//     limit, or the request if no limit is known.
+//
+// The capacity is the memory limit, or the request if no limit is known.
 //
 // Raises have a cap, so that a leak does not grow without end. Raises that follow each other form a series, which may reach eight times the
 // capacity from before its first raise (seriesCap): 8 GiB in the example. The budget (past_budget.go) computes that cap from the past
@@ -95,12 +95,11 @@ func oomFloors(f *facts) []Floor {
 	return []Floor{floor}
 }
 
-// worstSignal returns the kill or refusal that happened at the highest capacity, and the latest one if there are several. Its MemoryBytes
-// is that capacity, according to MemoryAt.
+// worstSignal returns the kill or refusal that happened at the highest capacity, and the latest one if there are several.
 func (h *History) worstSignal() (worst Signal) {
 	for _, signal := range h.Signals {
-		if capacity := h.MemoryAt(signal); capacity >= worst.MemoryBytes {
-			worst = Signal{Time: signal.Time, Kill: signal.Kill, MemoryBytes: capacity}
+		if signal.MemoryBytes >= worst.MemoryBytes {
+			worst = signal
 		}
 	}
 	return worst
@@ -110,7 +109,7 @@ func (h *History) worstSignal() (worst Signal) {
 func (h *History) killedMemory() (highest int64) {
 	for _, signal := range h.Signals {
 		if signal.Kill {
-			highest = max(highest, h.MemoryAt(signal))
+			highest = max(highest, signal.MemoryBytes)
 		}
 	}
 	return highest
@@ -146,14 +145,13 @@ func nearLimitFloor(f *facts) []Floor {
 }
 
 // lastNearLimit returns the latest near-limit signal of the last hour at the current limit. If there is none, it returns the latest at a
-// lower limit, or else the zero Signal. The result's MemoryBytes is the capacity according to MemoryAt.
+// lower limit, or else the zero Signal.
 func (h *History) lastNearLimit() (last Signal) {
 	capacity := h.capacity(size.Memory)
 	for _, signal := range slices.Backward(h.NearLimit) {
 		if h.Now.Sub(signal.Time) > nearLimitLifetime || h.unlimited(size.Memory) {
 			break
 		}
-		signal.MemoryBytes = h.MemoryAt(signal)
 		if nearly(signal.MemoryBytes, capacity) {
 			return signal
 		}
@@ -213,7 +211,7 @@ func reportChangeNotApplied(d *draft) {
 	}
 	d.held = slices.Insert(d.held, 0, Reason{reason.ChangeNotApplied, fmt.Sprintf(
 		"%s ran out of memory with %s on %s, although the service should have %s",
-		replica, Amount(size.Memory, h.MemoryAt(signal)), Date(signal.Time), Amount(size.Memory, h.capacity(size.Memory)))})
+		replica, Amount(size.Memory, signal.MemoryBytes), Date(signal.Time), Amount(size.Memory, h.capacity(size.Memory)))})
 }
 
 // lastSignalBelowSize returns the latest kill or refusal of a replica that seems to still have less memory than the service's size.
@@ -229,14 +227,13 @@ func (h *History) lastSignalBelowSize() (_ Signal, ok bool) {
 		if h.Now.Sub(signal.Time) > lifetime {
 			break
 		}
-		replicaCapacity := h.MemoryAt(signal)
 		switch {
-		case replicaCapacity >= capacity, nearly(replicaCapacity, capacity):
+		case signal.MemoryBytes >= capacity, nearly(signal.MemoryBytes, capacity):
 		case h.Pods.Undersized != "": // The source reports such a pod, so there is no need to infer one from times.
 			return signal, true
 		case !signal.Time.After(h.Pods.UndersizedUntil): // The pod has been raised or removed since.
 		case signal.Time.Before(lastChange.Add(grace)): // The last raise may have been on its way to the replica.
-		case signal.MemoryBytes < leastLimit && signal.Time.Before(lastChange.Add(rolloutTime)): // The replica's limit is only a guess.
+		case signal.reportedBytes < leastLimit && signal.Time.Before(lastChange.Add(rolloutTime)): // The replica's limit is only a guess.
 		default:
 			return signal, true
 		}
@@ -253,7 +250,7 @@ func reportOOMLoop(d *draft) {
 		return
 	}
 	latest, capacity := kills[len(kills)-1], h.capacity(size.Memory)
-	isRaised := capacity > 0 && capacity >= times(clearance, h.MemoryAt(latest))
+	isRaised := capacity > 0 && capacity >= times(clearance, latest.MemoryBytes)
 	if h.Now.Sub(latest.Time) < restartTime && !isRaised {
 		message := fmt.Sprintf("it was OOM-killed at least %d times in the 30 minutes before %s", len(kills), Date(h.Now))
 		if h.Pods.PodLevelResources {
@@ -301,77 +298,6 @@ func (h *History) killsSince(since time.Time) []Signal {
 	return kills
 }
 
-const (
-	leastLimit  = 1 << 20          // a smaller value in a signal cannot be a memory limit
-	rolloutTime = 15 * time.Minute // for how long after a change some replicas may still have the previous size
-)
-
-// MemoryAt returns the memory that a replica could use when it sent a signal: its limit if that is known, and otherwise its request.
-//
-// The signal itself names an amount, but some exporters send something else there, such as the usage. So there are three cases:
-//  1. The amount matches a size in the service's history, and is believed. But if the service got that limit only after the signal, the
-//     signal counts at no more than the limit of its own time.
-//  2. The amount matches no size, but a replica can plausibly have had it. It is believed too.
-//  3. Otherwise MemoryAt returns the smallest size of the 15 minutes before the signal, because replicas do not all get a new size at once.
-func (h *History) MemoryAt(signal Signal) int64 {
-	// The loop returns if the amount matches a size that the service has had. Otherwise it finds the smallest capacity in the 15 minutes
-	// before the signal, and the recorded limit at the time of the signal.
-	smallest, limitAtSignal := int64(math.MaxInt64), int64(0)
-	for i, change := range h.Changes {
-		capacity := change.capacity(size.Memory)
-		if nearly(signal.MemoryBytes, capacity) {
-			if change.Limits.Known && limitAtSignal > 0 && change.Time.Unix() > signal.Time.Unix() { // Kills are dated in whole seconds.
-				return min(signal.MemoryBytes, limitAtSignal)
-			}
-			return signal.MemoryBytes
-		}
-		isLater := i > 0 && change.Time.After(signal.Time)
-		wasReplaced := i+1 < len(h.Changes) && h.Changes[i+1].Time.Before(signal.Time.Add(-rolloutTime))
-		if capacity > 0 && !isLater && !wasReplaced {
-			smallest = min(smallest, capacity)
-		}
-		if !isLater {
-			limitAtSignal = change.Limits.MemoryBytes
-		}
-	}
-	if smallest == math.MaxInt64 { // The service's size at the time of the signal is unknown.
-		smallest = h.capacity(size.Memory)
-	}
-	// The amount matches no recorded size. Without known limits, it is believed if it is above the smallest size, but at most twice that.
-	isPlausible := smallest == 0 || (signal.MemoryBytes > smallest && signal.MemoryBytes <= 2*smallest)
-	// A size is recorded only when all replicas have it, so one replica may be several raises ahead of the recorded size.
-	if h.Limits.Known {
-		most := maxGrowth * smallest
-		// A canary gets all the raises alone, and a limit that is above its request may end a little beyond the cap.
-		if len(h.Releases) > 1 {
-			most = max(most, 2*maxGrowth*limitAtSignal)
-		}
-		switch {
-		case signal.MemoryBytes < leastLimit:
-			isPlausible = false
-		case smallest == 0: // There is no size to compare with.
-			isPlausible = true
-		default:
-			isPlausible = signal.MemoryBytes <= most && h.mayHaveHad(signal)
-		}
-	}
-	if isPlausible {
-		return signal.MemoryBytes
-	}
-	return smallest
-}
-
-// mayHaveHad reports whether a replica can have had as much memory as a signal says: by the time of the signal, the service had that much,
-// or a target (the size that Tidemark publishes to be applied) had that limit. If the limits of past targets are unknown, any amount is
-// possible.
-func (h *History) mayHaveHad(signal Signal) bool {
-	covers := func(since time.Time, bytes int64) bool {
-		return since.Before(signal.Time.Add(resizeTime)) && (signal.MemoryBytes <= bytes || nearly(signal.MemoryBytes, bytes))
-	}
-	return !h.TargetLimitsKnown || slices.ContainsFunc(h.TargetLimits, func(o TargetLimit) bool { return covers(o.Time, o.MemoryBytes) }) ||
-		slices.ContainsFunc(h.Changes, func(c Change) bool { return covers(c.Time, c.capacity(size.Memory)) })
-}
-
 // reportUnlikelyLimit adds a remark to the decision if a signal of the last day names a limit that the service has never had, and therefore
 // counts at a lower one. Either the signal's source is at fault, or a rollout to a size that the owner has set is stuck at its first
 // replica.
@@ -381,12 +307,12 @@ func reportUnlikelyLimit(d *draft) {
 		if !h.Limits.Known || h.Now.Sub(signal.Time) > 24*time.Hour {
 			return
 		}
-		counted := h.MemoryAt(signal)
-		countsForLess := counted > 0 && counted < signal.MemoryBytes
-		if countsForLess && signal.MemoryBytes > h.capacity(size.Memory) && !h.mayHaveHad(signal) {
+		reported, counted := signal.reportedBytes, signal.MemoryBytes
+		countsForLess := counted > 0 && counted < reported
+		if countsForLess && reported > h.capacity(size.Memory) && !h.mayHaveHad(reported, signal.Time) {
 			d.remarks = append(d.remarks, Reason{reason.UnlikelyLimit, fmt.Sprintf(
 				"a signal of %s names a limit of %s, which the service has never had, and counts at %s: check its source, and for a rollout that is stuck",
-				Date(signal.Time), Amount(size.Memory, signal.MemoryBytes), Amount(size.Memory, counted))})
+				Date(signal.Time), Amount(size.Memory, reported), Amount(size.Memory, counted))})
 			return
 		}
 	}

@@ -144,7 +144,7 @@ func (f *facts) readSettings() {
 	// An engine that reads its setting only at its start is taken to exit when it is full, so its refusals mean restarts.
 	h.exitsWhenFull = f.setting.ReadAtStart
 	drop(&h.Signals, func(signal Signal) bool {
-		isUseless := !signal.Kill && !moreMemoryMayHelp(settings, signal.Time, h.MemoryAt(signal))
+		isUseless := !signal.Kill && !moreMemoryMayHelp(settings, signal.Time, signal.MemoryBytes)
 		if isUseless {
 			f.uselessRefusals = append(f.uselessRefusals, signal)
 		}
@@ -181,7 +181,7 @@ func moreMemoryMayHelp(settings []Setting, refused time.Time, limit int64) bool 
 func (h *History) settingHasFollowedLimit(settings []Setting) bool {
 	latest := settings[len(settings)-1]
 	return slices.ContainsFunc(settings, func(then Setting) bool {
-		return latest.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.MemoryBytes, then.LimitBytes) })
+		return latest.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.reportedBytes, then.LimitBytes) })
 	})
 }
 

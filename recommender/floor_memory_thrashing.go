@@ -82,8 +82,8 @@ func pastThrashingFloor(f *facts) []Floor {
 	h, lifetime := f.history, f.history.scaleToMemoryWindow(SignalLifetime)
 	var worst Incident
 	for _, t := range h.provenThrashing(lifetime) {
-		if capacity := h.MemoryAt(t.signal()); capacity >= worst.MemoryBytes {
-			worst = Incident{Time: t.Time, MemoryBytes: capacity}
+		if t.MemoryBytes >= worst.MemoryBytes {
+			worst = t
 		}
 	}
 	if worst.MemoryBytes == 0 {
@@ -97,7 +97,7 @@ func pastThrashingFloor(f *facts) []Floor {
 
 // thrashingAt returns the incidents of thrashing that happened at the given capacity between two times.
 func (h *History) thrashingAt(capacity int64, after, until time.Time) []Incident {
-	return slices.DeleteFunc(h.incidentsOf(IncidentThrashing, after, until), func(t Incident) bool { return !nearly(h.MemoryAt(t.signal()), capacity) })
+	return slices.DeleteFunc(h.incidentsOf(IncidentThrashing, after, until), func(t Incident) bool { return !nearly(t.MemoryBytes, capacity) })
 }
 
 // thrashingRaise is a raise that has followed thrashing.
@@ -191,7 +191,7 @@ func (h *History) provenThrashing(within time.Duration) []Incident {
 	for i, r := range raises {
 		isLast := i+1 == len(raises) || raises[i+1].from != r.to
 		all = slices.DeleteFunc(all, func(t Incident) bool {
-			capacity := h.MemoryAt(t.signal())
+			capacity := t.MemoryBytes
 			// More memory did not help, so the thrashing at the sizes of this series proves nothing.
 			if isLast && r.didNotHelp() {
 				isAtSizeOfSeries := capacity >= r.base && capacity <= r.to

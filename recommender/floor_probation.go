@@ -168,7 +168,7 @@ func (h *History) memoryHarm(scaleDown resize) harm {
 		end = scaleDown.time.Add(probationTime)
 	}
 	for _, signal := range h.Signals {
-		if !signal.Time.After(begin) || signal.Time.After(end) || !nearly(h.MemoryAt(signal), scaleDown.to) {
+		if !signal.Time.After(begin) || signal.Time.After(end) || !nearly(signal.MemoryBytes, scaleDown.to) {
 			continue
 		}
 		if signal.Kill {

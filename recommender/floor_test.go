@@ -186,7 +186,7 @@ func TestUrgencyIsByResource(t *testing.T) {
 		"a kill":                       {7000, (*container).kill, adjustment{}, adjustment{Cause: "KILLED_FOR_MEMORY", Urgent: true}},
 		"a routine raise after a kill": {8000, func(c *container) { c.killAt(4 * gib) }, adjustment{}, adjustment{Cause: "NEEDS_MORE_MEMORY"}},
 		"CPU that follows the load": {7000, func(c *container) {
-			c.policy.Rule, c.Usage[len(c.Usage)-1].CPUMillis = rules["live"], 500
+			c.policy.Rule, c.Usage[len(c.Usage)-1].CPUMillis = rules["live"], 190
 		}, adjustment{Cause: "NEEDS_MORE_CPU", Temporary: true}, adjustment{}},
 	} {
 		c := newDatabase(8192, test.resident, 0)

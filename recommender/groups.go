@@ -99,7 +99,10 @@ func decideGroups(p *Policy, h *History) Decision {
 	base := &Policy{Rule: keepSizeRule{}, Step: p.Step, Disruption: p.Disruption, Limits: p.Limits}
 	unpinned := *h
 	unpinned.Pins = nil
-	d := &groupDraft{Decision: decide(base, &unpinned, &baseStages), policy: p.forPins(h), history: h}
+	read := readHistory(base, &unpinned)
+	ofBase := baseStages.decide(base, read).Decision
+	read.Pins = h.Pins
+	d := &groupDraft{Decision: ofBase, policy: p.forPins(h), history: read}
 	d.listGroups()
 	d.findBounds()
 	d.expireAtNextOverride(p, h)

@@ -318,24 +318,16 @@ func (h *History) utilization(r size.Resource) (percent, target int64) {
 	return percent, target
 }
 
-// latestUsage returns what a replica has used in the newest slot, as an autoscaler counts it. A value far above both the capacity and the
-// slot before may be a sample in the wrong unit, so it counts only when the next slot confirms it.
-func (h *History) latestUsage(r size.Resource) (latest int64) {
-	var before int64
-	for _, slot := range h.Since(h.Now.Add(-3 * SlotLength)) {
-		if slot.replicas(r) == 0 {
-			continue
-		}
-		used := slot.workingSet()
-		if r == size.CPU {
-			used = slot.cpuTotal() / int64(slot.CPUReplicas)
-		}
-		if before == 0 || used <= maxGrowth*max(before, h.capacity(r)) {
-			latest = used
-		}
-		before = used
+// latestUsage returns what a replica has used in the newest slot of the last half hour, as an autoscaler counts it.
+func (h *History) latestUsage(r size.Resource) int64 {
+	switch slot := h.lastSlot(h.Now.Add(-3*SlotLength), func(s *Slot) bool { return s.replicas(r) > 0 }); {
+	case slot == nil:
+		return 0
+	case r == size.CPU:
+		return slot.cpuTotal() / int64(slot.CPUReplicas)
+	default:
+		return slot.workingSet()
 	}
-	return latest
 }
 
 // replicasSince returns since when the service has had its present number of replicas, as far as is known.

@@ -71,8 +71,7 @@ func (f *facts) replay() *replay {
 	if f.cachedReplay == nil {
 		f.cachedReplay = &replay{idle: math.Inf(1), quietest: load{usual: math.Inf(1), otherMetricReplicas: math.Inf(1)}}
 		f.cachedReplay.addPod(f)
-		// Usage above eight times the CPU that the owner chose, and above eight cores, is implausible.
-		f.cachedReplay.addLoads(f.history, maxGrowth*max(f.ownersCPU().capacity(), core))
+		f.cachedReplay.addLoads(f.history)
 	}
 	if len(f.cachedReplay.slotPeaks) == 0 {
 		return nil
@@ -97,19 +96,18 @@ func (p *replay) addPod(f *facts) {
 	}
 }
 
-// addLoads fills in the loads from the usage of the Window. It leaves out the slots in which a replica has used more than plausibleMillis,
-// as those are errors of measurement.
+// addLoads fills in the loads from the usage of the Window.
 //
 // For each slot of those 8 days, it computes the load of all pods, corrects it for starting replicas and other metrics, and records it in
 // slotPeaks, in the samples and in the extremes. Names with "own" are about this container alone, and the others about the whole pod.
-func (p *replay) addLoads(h *History, plausibleMillis int64) {
+func (p *replay) addLoads(h *History) {
 	slots := h.Since(h.Now.Add(-Window))
 	p.slotPeaks, p.samples = make([]slotPeak, 0, len(slots)), make([]load, 0, len(slots)/sampleStride+2)
 	sizes, others := sizeCursor{changes: h.lastingChanges(), current: h.Current}, newLoadCursor(h.countedContainers(size.CPU))
 	ownSum, sum, baseLoad, previousFullSlotUsage := 0.0, 0.0, math.Inf(1), math.Inf(1)
 	for i := range slots {
 		slot := &slots[i]
-		if slot.CPUReplicas == 0 || slot.CPUMillis == 0 || slot.CPUMillis > plausibleMillis {
+		if slot.CPUReplicas == 0 || slot.CPUMillis == 0 {
 			continue
 		}
 		slotSize := sizes.during(slot.Start)

@@ -420,7 +420,10 @@ func TestUtilizationIgnoresOneSampleInTheWrongUnit(t *testing.T) {
 	require.Contains(t, reasons(w.decide()), "as it uses 87 % of its memory request")
 
 	w.Usage[len(w.Usage)-2].MemoryBytes = 1024*gib - w.cache
-	require.Contains(t, reasons(w.decide()), "as it uses 25600 % of its memory request", "a second sample confirms it")
+	require.Contains(t, reasons(w.decide()), "as it uses 87 % of its memory request", "one glitch may reach into two slots")
+
+	w.Usage[len(w.Usage)-3].MemoryBytes = 1024*gib - w.cache
+	require.Contains(t, reasons(w.decide()), "as it uses 25600 % of its memory request", "it is believed once it lasts")
 }
 
 func TestAdviceForAnAutoscalerFreesWhatItSays(t *testing.T) {

@@ -72,11 +72,10 @@ func (f *facts) aboveWorkingSet() Floor {
 func (h *History) workingSets(since time.Time) (peak, mean int64) {
 	var sum float64
 	var count int
-	resident, slots := h.MemoryPeak(since), h.Since(since)
+	slots := h.Since(since)
 	for i := range slots {
 		if slot := &slots[i]; slot.MemoryReplicas > 0 {
-			// MemoryPeak leaves out a single implausible sample, so the min keeps such a sample out of the working set too.
-			used := min(slot.MemoryBytes, resident) + slot.CacheBytes
+			used := slot.workingSet()
 			peak, sum, count = max(peak, used), sum+float64(used), count+1
 		}
 	}

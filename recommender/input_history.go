@@ -89,14 +89,23 @@ type History struct {
 	// Group is the name of the group that this service is, if it is one.
 	Group string
 
-	// Set by Decide.
-	traits             Traits   // the settings of the policy's rule
-	memoryPeakInWindow int64    // what MemoryPeak returns for the memory window
-	lasting            []Change // Changes without the CPU that was added temporarily for a surge of load
-	limitProtects      bool     // the memory limit covers rare peaks, so the request has to cover only recent usage
-	needsCPUHeadroom   bool     // usage should stay well below the CPU request
-	needsCalmCPU       bool     // the CPU request must stay steady, and not follow the load
-	exitsWhenFull      bool     // the runtime exits when its heap is full, so a Signal without Kill means a restart too
+	// Set by readHistory.
+	traits             Traits    // the settings of the policy's rule
+	memoryPeakInWindow int64     // what MemoryPeak returns for the memory window
+	ignoredMemory      Slot      // the slot with the highest sample of memory that is not believed, as it was reported
+	unconfirmedCPU     int64     // the start of the only slot with CPU above the service's capacity, or 0
+	lasting            []Change  // Changes without the CPU that was added temporarily for a surge of load
+	adoptedRequests    [2]int64  // CPU and memory: an override's request that a person has since written into the manifest, or 0
+	rollbacks          rollbacks // the releases that were rolled back
+
+	reported *History // what readHistory was given
+	isMadeUp bool     // some changes were erased after it was read
+
+	// Set by newFacts.
+	limitProtects    bool // the memory limit covers rare peaks, so the request has to cover only recent usage
+	needsCPUHeadroom bool // usage should stay well below the CPU request
+	needsCalmCPU     bool // the CPU request must stay steady, and not follow the load
+	exitsWhenFull    bool // the runtime exits when its heap is full, so a Signal without Kill means a restart too
 }
 
 // Change is a size that the service got.
@@ -171,6 +180,8 @@ type Signal struct {
 	Time        time.Time
 	Kill        bool  // an OOM kill; otherwise the program refused requests
 	MemoryBytes int64 // what the replica had: its limit, if that is known
+
+	reportedBytes int64 // what the source gave as MemoryBytes; set by readHistory, which corrects that field
 }
 
 // Advice is what an outside recommender said. Amounts of 0 say nothing.
@@ -256,31 +267,21 @@ func completeSlots(slots []Slot, now time.Time) []Slot {
 	return slots[:len(slots)-len(slotsFrom(slots, now.Unix()-slotSeconds+1))]
 }
 
-// CPU returns the CPU usage of the busiest replica in each slot since the given time, oldest first. It leaves out the slot that has not
-// ended, and those in which the service was busy starting. If exactly one value is clearly above the CPU that the service had, that is left
-// out too, as it may be a wrong measurement.
+// CPU returns the CPU usage of the busiest replica in each slot since the given time, oldest first. It is for sizes that last. So it leaves
+// out the slot that has not ended, those in which the service was busy starting, and usage above the service's size until a second slot
+// confirms that.
 func (h *History) CPU(since time.Time) []int64 {
 	use := make([]int64, 0, len(h.Since(since)))
-	implausible, lastImplausibleIndex := 0, 0
 	for run, slots := range h.slotRuns(completeSlots(h.Usage, h.Now)) {
 		if run.starting {
 			continue
 		}
 		slots = slotsFrom(slots, since.Unix())
 		for i := range slots {
-			slot := &slots[i]
-			if slot.CPUReplicas == 0 {
-				continue
+			if slot := &slots[i]; slot.CPUReplicas > 0 && slot.Start != h.unconfirmedCPU {
+				use = append(use, slot.CPUMillis)
 			}
-			if slot.CPUMillis > run.mostCPU {
-				implausible++
-				lastImplausibleIndex = len(use)
-			}
-			use = append(use, slot.CPUMillis)
 		}
-	}
-	if implausible == 1 {
-		use = slices.Delete(use, lastImplausibleIndex, lastImplausibleIndex+1)
 	}
 	return use
 }

@@ -51,6 +51,10 @@ func manualCases() map[string]manualCase {
 		guaranteed(&c.History)
 	}
 	isNew := func(c *container) { c.Usage = c.Since(noon.Add(-time.Hour)) }
+	peakedTwice := func(c *container) {
+		hadCores(c, 16, 0)
+		c.Usage[10].CPUPeakMillis, c.Usage[len(c.Usage)-1].CPUPeakMillis = 10_000, 10_000
+	}
 	return map[string]manualCase{
 		"A replica is OOM-killed":         {8 * gib, 0, (*container).kill},
 		"A replica is killed again":       {8 * gib, 0, func(c *container) { killedAt4(c); c.wait(time.Minute); c.kill() }},
@@ -132,7 +136,7 @@ func manualCases() map[string]manualCase {
 		"The policy has a [minimum": {16 * gib, 0, func(c *container) {
 			c.policy.MinHours = []recommender.Minimum{{Hours: daily(0, 0), Size: has(0, 16, 0)}}
 		}},
-		"A one-minute":              {10_000, slot, func(c *container) { c.Usage[10].CPUPeakMillis, c.Usage[len(c.Usage)-1].CPUPeakMillis = 10_000, 10_000 }},
+		"A one-minute":              {10_000, slot, peakedTwice},
 		"The CPU usage of a new":    {4000, time.Hour, isNew},
 		"The memory usage of a new": {8 * gib, time.Hour, isNew},
 		"[Too little running":       {8 * gib, 0, func(c *container) { c.Pods.BriefRuns = true }},

@@ -33,13 +33,13 @@ type OverrideSizes struct {
 //  2. It decides from that history without the minimums for certain hours. That gives lowest, with 2 GiB.
 //  3. It decides again with all those minimums in force. That gives highest, with the 6 GiB for the manifest.
 //  4. It computes the mean for reports from lowest and the hours of the minimums: 6 GiB for 6 hours and 2 GiB for 18 hours give 3 GiB.
-func (d *Decision) setOverrideSizes(p *Policy, h *History) {
+func (d *Decision) setOverrideSizes(s *stages, p *Policy, h *History) {
 	hasEnd := func(pin Pin) bool { return !pin.End.IsZero() }
 	hasEndingPin := slices.ContainsFunc(h.Pins, func(pin Pin) bool { return hasEnd(pin) && pin.isInForce(h.Now) })
 	if len(p.MinHours) == 0 && !hasEndingPin {
 		return
 	}
-	f := newFacts(p, *h)
+	f := newFacts(p, h)
 	// A period is the time for which overrides have set a resource, and period.before is the amount from before them. A period is taken out
 	// of the history if that amount would still be safe (mayRevert). A pin without an end does belong in a manifest, so its period stays.
 	var periods []*overridePeriod
@@ -61,10 +61,10 @@ func (d *Decision) setOverrideSizes(p *Policy, h *History) {
 	usual.Pins = slices.DeleteFunc(slices.Clone(h.Pins), hasEnd)
 
 	// lowest is the decision for hours without any minimum, and highest the one with all minimums in force.
-	lowest := allStages.decideFromFacts(newFacts(p.withoutMinHours(), *usual))
+	lowest := s.decideFromFacts(newFacts(p.withoutMinHours(), usual)).Decision
 	highest := lowest
 	if len(p.MinHours) > 0 {
-		highest = allStages.decideFromFacts(newFacts(p.withMinimumsAllWeek(), *usual))
+		highest = s.decideFromFacts(newFacts(p.withMinimumsAllWeek(), usual)).Decision
 	}
 	d.Overrides.Manifest, d.Overrides.ManifestLimits = highest.manifestSize()
 	current, recommended := lowest.lastingSizes()

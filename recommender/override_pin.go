@@ -366,7 +366,7 @@ func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
 	enforced, _ := policy.Signals.split(h)
 	unpinned := *enforced
 	unpinned.Pins = nil
-	f := newFacts(policy, unpinned)
+	f := newFacts(policy, readHistory(policy, &unpinned))
 	var objecting []Floor
 	for _, floor := range slices.SortedFunc(slices.Values(f.findFloors(floorFuncs)), compareFloors) {
 		r, amount := floor.Resource, p.Size.Get(floor.Resource)

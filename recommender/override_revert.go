@@ -38,20 +38,18 @@ const cacheNoise = 1.05
 // overridePeriod is a time in which overrides have set one resource. It begins with the first change for an override. It ends when the
 // resource is back at its earlier amount, and until then its end is the present.
 type overridePeriod struct {
-	resource        size.Resource
-	before          follow.Amount // what the service had before the period
-	highestCapacity int64         // the highest limit in the period, or the highest request if there is no limit
-	first, after    int           // the period is History.Changes[first:after]
-	begin, end      time.Time
-	hasNewLimit     bool          // a person has raised the limit during the period, and before.Limit is that new limit
-	byTeam          follow.Amount // what a team's minimum has raised the resource to, or less after a partial revert
-	isPinned        bool          // the latest change was for a pin, or a part of the revert after one
-	abandoned       *release      // the rolled-back release whose raise began the period, or nil
+	resource     size.Resource
+	before       follow.Amount // what the service had before the period
+	first, after int           // the period is History.Changes[first:after]
+	begin, end   time.Time
+	hasNewLimit  bool          // a person has raised the limit during the period, and before.Limit is that new limit
+	byTeam       follow.Amount // what a team's minimum has raised the resource to, or less after a partial revert
+	isPinned     bool          // the latest change was for a pin, or a part of the revert after one
+	abandoned    *release      // the rolled-back release whose raise began the period, or nil
 }
 
 // add notes a step, which is one change of the resource, as a part of the period.
 func (period *overridePeriod) add(s resourceChange) {
-	period.highestCapacity = max(period.highestCapacity, s.from.Capacity(), s.to.Capacity())
 	switch s.cause() {
 	case reason.TeamMinimum:
 		period.byTeam, period.isPinned = s.to, false
@@ -75,7 +73,7 @@ func (f *facts) findOverridePeriods() {
 			switch {
 			case open == nil && step.author() == AuthorOverride && step.cause() != reason.RolledBack: // A rollback only ends a period.
 				open = &overridePeriod{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
-				open.abandoned = f.abandonedRaise(step)
+				open.abandoned = h.rollbacks.abandonedRaise(step)
 			case open == nil: // an ordinary change outside any period
 			case step.author() == AuthorPerson && step.raisesOnlyLimit():
 				open.before.Limit, open.hasNewLimit = step.to.Limit, true // The request is still that of the override.
@@ -94,6 +92,9 @@ func (f *facts) findOverridePeriods() {
 			}
 		}
 		f.overridePeriods[r] = open
+		if len(ended) > 0 { // Other decisions about the service start from the same changes.
+			h.Changes, h.lasting = slices.Clone(h.Changes), slices.Clone(h.lasting)
+		}
 		for _, period := range ended {
 			switch {
 			case r == size.Replicas: // Past replicas stay, as they say how much usage should have been reported.
@@ -165,22 +166,6 @@ func (period *overridePeriod) slotsOf(h *History) []Slot {
 	return slots[:len(slots)-len(slotsFrom(slots, period.end.Unix()+1))]
 }
 
-// usageExceeds reports whether the usage in any slot was above the capacity from before the period. A single value that is even above the
-// highest capacity in the period is ignored, as it is probably wrong.
-func (period *overridePeriod) usageExceeds(slots []Slot, usage func(*Slot) int64) bool {
-	hasSkippedOne := false
-	for i := range slots {
-		switch used := usage(&slots[i]); {
-		case used <= period.before.Capacity():
-		case used > period.highestCapacity && !hasSkippedOne:
-			hasSkippedOne = true
-		default:
-			return true
-		}
-	}
-	return false
-}
-
 // isMeasured reports whether about half of the period or more has usage data. With less, nobody can tell what the service has used.
 func (period *overridePeriod) isMeasured(h *History) bool {
 	const lag = 3 // slots that may not be complete or stored yet
@@ -213,7 +198,7 @@ func (f *facts) hasUsedMemory(period *overridePeriod, slots []Slot) bool {
 		return isNew && s.Bytes > earlierCapacity
 	}
 	older := slices.DeleteFunc(slices.Clone(h.OlderUsage), func(s Slot) bool { return !period.contains(time.Unix(s.Start, 0)) })
-	if slices.ContainsFunc(h.Settings, hasGrown) || period.usageExceeds(append(older, slots...), func(s *Slot) int64 { return s.MemoryBytes }) {
+	if slices.ContainsFunc(h.Settings, hasGrown) || max(memoryPeak(older), memoryPeak(slots)) > earlierCapacity {
 		return true
 	}
 	if !f.keepsCache() {
@@ -241,8 +226,9 @@ func (h *History) hasUsedCPU(period *overridePeriod, slots []Slot) bool {
 	if slices.ContainsFunc(h.Incidents, func(t Incident) bool { return t.Kind.IsCPU() && period.contains(t.Time) }) {
 		return true
 	}
-	wasThrottled := slices.ContainsFunc(slots, func(s Slot) bool { return s.ThrottledSeconds >= atLimitThrottled })
-	return wasThrottled || period.usageExceeds(slots, func(s *Slot) int64 { return s.CPUMillis })
+	return slices.ContainsFunc(slots, func(s Slot) bool {
+		return s.ThrottledSeconds >= atLimitThrottled || s.CPUMillis > period.before.Capacity()
+	})
 }
 
 // hasStartedSince reports whether a replica has started after a time.
@@ -378,6 +364,7 @@ func (f *facts) historyWithout(original *History, periods []*overridePeriod) *Hi
 		now.setAmount(period.resource, period.before)
 		h.Current, h.Limits = now.Size, now.Limits
 	}
+	h.isMadeUp = true
 	return &h
 }
 

@@ -41,7 +41,7 @@ type PastTarget struct {
 func Undo(p *Policy, h *History, targets []PastTarget, since time.Time) (pin Pin, changed time.Time, whyLeft [3]string) {
 	explained := *h
 	explained.Changes = withPastTargets(p, h, targets)
-	f := newFacts(p, explained)
+	f := newFacts(p, readHistory(p, &explained))
 	var found [3]resourceUndo
 	var newest resourceUndo
 	for _, r := range size.Resources {
@@ -179,7 +179,7 @@ func matchPastTargets(steps []resourceChange, past []PastTarget) []follow.Match 
 // withPastTargets returns a copy of the changes in which missing causes are filled in from the past targets. Without a cause, a step that
 // has followed a target would not be recognized as Tidemark's.
 func withPastTargets(p *Policy, h *History, targets []PastTarget) []Change {
-	changes := attributeChanges(p, h)
+	changes := readAuthors(p, h)
 	for _, r := range size.Resources {
 		steps := slices.Collect(changesOf(changes, r))
 		for i, match := range matchPastTargets(steps, targets) {

@@ -41,14 +41,21 @@ const (
 // read Change.authors.
 func Authors(p *Policy, h *History) [][3]Author {
 	authors := make([][3]Author, len(h.Changes))
-	for i, change := range attributeChanges(p, h) {
+	for i, change := range readAuthors(p, h) {
 		authors[i] = change.authors
 	}
 	return authors
 }
 
+// readAuthors is attributeChanges for a history as it was reported.
+func readAuthors(p *Policy, reported *History) []Change {
+	h := *reported
+	h.resolveSignals()
+	return attributeChanges(p, &h)
+}
+
 // attributeChanges returns a copy of the changes in which each has its authors. It takes them from the stored origin and cause, and guesses
-// those that these leave open.
+// those that these leave open. The signals of the history must be resolved.
 func attributeChanges(p *Policy, h *History) []Change {
 	changes := slices.Clone(h.Changes)
 	for _, r := range size.Resources {

@@ -89,14 +89,13 @@ func newMemoryBudget(f *facts) *memoryBudget {
 	}
 	var events []event
 	for _, signal := range h.Signals {
-		events = append(events, event{h.replayTime(signal, changes), func() { b.addKill(signal) }})
+		events = append(events, event{replayTime(signal, changes), func() { b.addKill(signal) }})
 	}
 	for _, signal := range h.NearLimit {
-		events = append(events, event{h.replayTime(signal, changes), func() { b.nearLimitAt = h.MemoryAt(signal) }})
+		events = append(events, event{replayTime(signal, changes), func() { b.nearLimitAt = signal.MemoryBytes }})
 	}
 	for _, incident := range h.incidentsOf(IncidentThrashing, time.Time{}, h.Now) {
-		signal := incident.signal()
-		events = append(events, event{h.replayTime(signal, changes), func() { b.thrashedAt = h.MemoryAt(signal) }})
+		events = append(events, event{replayTime(incident.signal(), changes), func() { b.thrashedAt = incident.MemoryBytes }})
 	}
 	for _, change := range changes {
 		events = append(events, event{change.Time, func() { b.addChange(change) }})
@@ -113,11 +112,11 @@ func newMemoryBudget(f *facts) *memoryBudget {
 // replayTime returns the time at which a signal is replayed. Signals and changes are dated by different clocks, so a raise may be dated a
 // little before the signal that caused it. The signal then gets the time of that raise. Otherwise the raise would seem to have no cause,
 // and be taken for a person's.
-func (h *History) replayTime(signal Signal, changes []Change) time.Time {
+func replayTime(signal Signal, changes []Change) time.Time {
 	i, _ := slices.BinarySearchFunc(changes, signal.Time.Add(-resizeTime), func(c Change, t time.Time) int { return c.Time.Compare(t) })
 	for i = max(i, 1); i < len(changes) && changes[i].Time.Before(signal.Time); i++ {
 		from := changes[i-1].capacity(size.Memory)
-		if changes[i].capacity(size.Memory) > from && nearly(h.MemoryAt(signal), from) {
+		if changes[i].capacity(size.Memory) > from && nearly(signal.MemoryBytes, from) {
 			return changes[i].Time
 		}
 	}
@@ -169,7 +168,7 @@ func (b *memoryBudget) beginSeries(base int64, at time.Time) {
 // (clearance) above the limit at the kill. If the service was just raised and is killed again within 30 minutes (crashLoopWindow), it is in
 // a crash loop, and needs twice that limit. Both amounts stay within the cap of the series.
 func (b *memoryBudget) addKill(signal Signal) {
-	limit := b.history.MemoryAt(signal)
+	limit := signal.MemoryBytes
 	b.beginSeries(max(limit, b.capacity), signal.Time)
 	b.renewed = signal.Time
 	// A full node or a quota may have allowed only a part of the last raise. A kill at that partial size does not show that the whole raise

@@ -158,14 +158,12 @@ func (b *memoryBudget) isWithin(change *Change, most int64) bool {
 	return capacity <= most
 }
 
-// memoryPeakUntil returns the highest memory usage that a decision at the given time may have seen. Decisions ignore a single value above
-// the capacity as a wrong measurement, and so does this function. The exception is a slot (ten minutes of usage) that had not ended at that
-// time: it may still have had any lower value, which did count.
+// memoryPeakUntil returns the highest memory usage that a decision at the given time may have seen. A sample that is not believed now counts
+// if its slot (ten minutes of usage) had not ended at that time, because the slot may still have had any lower value.
 func (h *History) memoryPeakUntil(end time.Time) int64 {
-	slots := h.asOf(end.Add(time.Second)).Usage
-	peak := h.memoryPeak(slots)
-	for _, open := range slotsFrom(slots, end.Add(-resizeTime).Truncate(SlotLength).Unix()) {
-		peak = max(peak, open.MemoryBytes)
+	peak := memoryPeak(h.asOf(end.Add(time.Second)).Usage)
+	if start := h.ignoredMemory.Start; start >= end.Add(-resizeTime).Truncate(SlotLength).Unix() && start <= end.Unix() {
+		return max(peak, h.ignoredMemory.MemoryBytes)
 	}
 	return peak
 }

@@ -100,7 +100,7 @@ func (g *authorGuesser) isFallback(rc resourceChange) bool {
 		return true
 	}
 	return capacity < before && slices.ContainsFunc(h.Signals, func(kill Signal) bool {
-		return kill.Time.Before(rc.change.Time) && capacity <= h.MemoryAt(kill)
+		return kill.Time.Before(rc.change.Time) && capacity <= kill.MemoryBytes
 	})
 }
 
@@ -129,7 +129,7 @@ func (g *authorGuesser) raisesKilledMemory(rc resourceChange) bool {
 		return false
 	}
 	return slices.ContainsFunc(g.history.Signals, func(kill Signal) bool {
-		return kill.Time.Before(rc.change.Time.Add(resizeTime)) && nearly(g.history.MemoryAt(kill), rc.from.Capacity())
+		return kill.Time.Before(rc.change.Time.Add(resizeTime)) && nearly(kill.MemoryBytes, rc.from.Capacity())
 	})
 }
 

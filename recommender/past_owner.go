@@ -72,10 +72,10 @@ func (h *History) ownersMemoryRequest() int64 {
 // below its manifest.
 //
 // The pods have the size already, so the edit is not among the changes. Its time is in Pods.Adopted, by resource.
-func (f *facts) findAdoptions() {
-	for r, at := range f.history.Pods.Adopted {
+func (h *History) findAdoptions() {
+	for r, at := range h.Pods.Adopted {
 		var last resourceChange
-		for rc := range changesOf(f.history.lastingChanges(), size.Resource(r)) {
+		for rc := range changesOf(h.lastingChanges(), size.Resource(r)) {
 			if rc.change.Time.After(at) {
 				break
 			}
@@ -83,8 +83,8 @@ func (f *facts) findAdoptions() {
 		}
 		if last.change != nil && last.author() == AuthorOverride {
 			// The lasting changes may be a copy of the history's, so write the author into both.
-			last.change.authors[r], f.history.Changes[last.index].authors[r] = AuthorPerson, AuthorPerson
-			f.adoptedRequests[r] = last.to.Request
+			last.change.authors[r], h.Changes[last.index].authors[r] = AuthorPerson, AuthorPerson
+			h.adoptedRequests[r] = last.to.Request
 		}
 	}
 }
@@ -96,9 +96,9 @@ func raisedByOwner(f *facts) (floors []Floor) {
 	h := f.history
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		raise := h.lastOwnersRaise(r)
-		isAdopted := f.adoptedRequests[r] > 0 && !raise.time.After(h.Pods.Adopted[r])
+		isAdopted := h.adoptedRequests[r] > 0 && !raise.time.After(h.Pods.Adopted[r])
 		if isAdopted {
-			raise = resize{time: h.Pods.Adopted[r], to: f.adoptedRequests[r]}
+			raise = resize{time: h.Pods.Adopted[r], to: h.adoptedRequests[r]}
 		}
 		if end := raise.time.Add(Window); f.ruleSizes(r) && h.Now.Before(end) {
 			message := fmt.Sprintf("somebody raised its %s from %s to %s on %s", r, Amount(r, raise.from), Amount(r, raise.to), Date(raise.time))

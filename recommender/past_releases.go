@@ -203,10 +203,17 @@ func (log releaseLog) highestNeed(among, usageIn []RunningReleases) (highest int
 	return highest
 }
 
+// rollbacks is what the reports of running releases say about a service. It is zero unless those releases have changed.
+type rollbacks struct {
+	releases releaseLog
+	periods  []abandonedPeriod // when the releases ran that have been rolled back
+	last     *release          // the release that was rolled back last, among those whose signals were dropped, or nil
+}
+
 // abandonedAt returns the abandoned release that is to blame for a shortage at a time and a memory capacity, or nil. None is to blame if
 // other releases needed about as much, or if the capacity had been scaled down.
-func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
-	for _, period := range f.abandonedPeriods {
+func (b *rollbacks) abandonedAt(at time.Time, capacity int64) *release {
+	for _, period := range b.periods {
 		isShared := period.OthersBytes >= times(fullMemory, capacity)
 		isAfterScaleDown := capacity < period.capacityBefore && !nearly(capacity, period.capacityBefore)
 		if period.contains(at) && !isShared && !isAfterScaleDown {
@@ -218,27 +225,29 @@ func (f *facts) abandonedAt(at time.Time, capacity int64) *release {
 
 // abandonedRaise returns the abandoned release for which a change has raised memory, or nil. No release is to blame for a raise by a
 // person, by new pods that started with the size in their template, or for a minimum or a size that was pinned by hand.
-func (f *facts) abandonedRaise(rc resourceChange) *release {
+func (b *rollbacks) abandonedRaise(rc resourceChange) *release {
 	if rc.resource != size.Memory || !rc.raises() {
 		return nil
 	}
 	if rc.author() == AuthorPerson || rc.author() == AuthorTemplate || reason.IsOverride(rc.cause()) {
 		return nil
 	}
-	return f.abandonedAt(rc.change.Time, rc.from.Capacity())
+	return b.abandonedAt(rc.change.Time, rc.from.Capacity())
 }
 
 // WithoutRollbacks returns the history as decisions see it: without the OOM kills, other shortages and peaks of releases that have been
 // rolled back. Reports use it, so that they agree with the decision. It also returns when those releases ran, for a report that reads
 // older usage than the history has. The history itself is not changed.
 func (h *History) WithoutRollbacks() (*History, []RolledBackPeriod) {
-	f := facts{history: new(*h)}
-	f.dropAbandonedEvidence()
+	read := new(*h)
+	read.dropImplausibleSamples()
+	read.resolveSignals()
+	read.dropAbandonedEvidence()
 	var periods []RolledBackPeriod
-	for _, period := range f.abandonedPeriods {
+	for _, period := range read.rollbacks.periods {
 		periods = append(periods, period.RolledBackPeriod)
 	}
-	return f.history, periods
+	return read, periods
 }
 
 // forgetAbandonedReleases takes what only abandoned releases have caused out of the history.
@@ -246,33 +255,32 @@ func (h *History) WithoutRollbacks() (*History, []RolledBackPeriod) {
 // It also has to undo the raises of memory for those releases. For that it reuses the code for overrides, which are pins and minimums that
 // a person has set, and which are reverted when nothing asks for them any more. Although no person has made these raises, it marks them
 // with AuthorOverride. They then look like overrides that have ended, so the size from before the release comes back at once.
-func (f *facts) forgetAbandonedReleases() {
-	f.dropAbandonedEvidence()
-	if len(f.abandonedPeriods) == 0 {
+func (h *History) forgetAbandonedReleases() {
+	h.dropAbandonedEvidence()
+	if len(h.rollbacks.periods) == 0 {
 		return
 	}
-	for rc := range changesOf(f.history.Changes, size.Memory) {
-		if f.abandonedRaise(rc) != nil {
+	for rc := range changesOf(h.Changes, size.Memory) {
+		if h.rollbacks.abandonedRaise(rc) != nil {
 			rc.change.authors[size.Memory] = AuthorOverride
 		}
 	}
 }
 
 // dropAbandonedEvidence finds the abandoned periods, and takes their OOM kills, other shortages and peaks out of the history.
-func (f *facts) dropAbandonedEvidence() {
-	h := f.history
+func (h *History) dropAbandonedEvidence() {
 	if len(h.Releases) < 2 {
 		return
 	}
-	f.releases = newReleaseLog(h)
-	f.abandonedPeriods = f.releases.findAbandonedPeriods(h)
-	if len(f.abandonedPeriods) == 0 {
+	h.rollbacks.releases = newReleaseLog(h)
+	h.rollbacks.periods = h.rollbacks.releases.findAbandonedPeriods(h)
+	if len(h.rollbacks.periods) == 0 {
 		return
 	}
 	isAbandoned := func(s Signal) bool {
-		r := f.abandonedAt(s.Time, h.MemoryAt(s))
-		if r != nil && (f.lastRolledBack == nil || r.rolledBack.After(f.lastRolledBack.rolledBack)) {
-			f.lastRolledBack = r
+		r := h.rollbacks.abandonedAt(s.Time, s.MemoryBytes)
+		if r != nil && (h.rollbacks.last == nil || r.rolledBack.After(h.rollbacks.last.rolledBack)) {
+			h.rollbacks.last = r
 		}
 		return r != nil
 	}
@@ -281,17 +289,16 @@ func (f *facts) dropAbandonedEvidence() {
 	drop(&h.Incidents, func(t Incident) bool {
 		had := h.changeAt(t.Time)
 		// The kinds up to IncidentThrashing are those that a lack of memory can cause: crashes, evictions and thrashing.
-		return t.Kind <= IncidentThrashing && f.abandonedAt(t.Time, had.capacity(size.Memory)) != nil
+		return t.Kind <= IncidentThrashing && h.rollbacks.abandonedAt(t.Time, had.capacity(size.Memory)) != nil
 	})
 	h.OlderUsage, h.Usage = slices.Clone(h.OlderUsage), slices.Clone(h.Usage)
-	f.cutAbandonedMemory()
-	f.cutAbandonedCPU()
+	h.cutAbandonedMemory()
+	h.cutAbandonedCPU()
 }
 
 // cutAbandonedMemory lowers the memory usage in the abandoned periods to what the service has used at other times. It has to estimate,
 // because a slot (ten minutes of usage) records only the busiest replica, and does not tell what the other releases used meanwhile.
-func (f *facts) cutAbandonedMemory() {
-	h := f.history
+func (h *History) cutAbandonedMemory() {
 	type abandonedSlot struct {
 		*Slot
 		period *abandonedPeriod
@@ -303,8 +310,8 @@ func (f *facts) cutAbandonedMemory() {
 	for _, slots := range [][]Slot{h.OlderUsage, h.Usage} {
 		for i := range slots {
 			slot := &slots[i]
-			if j := slices.IndexFunc(f.abandonedPeriods, func(p abandonedPeriod) bool { return p.overlaps(slot) }); j >= 0 {
-				abandoned = append(abandoned, abandonedSlot{slot, &f.abandonedPeriods[j]})
+			if j := slices.IndexFunc(h.rollbacks.periods, func(p abandonedPeriod) bool { return p.overlaps(slot) }); j >= 0 {
+				abandoned = append(abandoned, abandonedSlot{slot, &h.rollbacks.periods[j]})
 			} else {
 				highest, secondHighest = max(highest, slot.MemoryBytes), max(secondHighest, min(highest, slot.MemoryBytes))
 				cache = max(cache, slot.CacheBytes)
@@ -330,14 +337,13 @@ func (f *facts) cutAbandonedMemory() {
 // cutAbandonedCPU forgets the CPU of a release that has used more than the service ever did at other times, as in a busy loop. Such slots
 // get the usage of the day before, and their shortages of CPU are dropped. Usage beside a release that still counts stays, because nothing
 // tells which of the two had it.
-func (f *facts) cutAbandonedCPU() {
-	h := f.history
+func (h *History) cutAbandonedCPU() {
 	var highest Slot // of the slots outside the periods
 	var abandoned []*Slot
 	var others time.Duration // how much usage those other slots cover
 	for i := range h.Usage {
 		slot := &h.Usage[i]
-		if slices.ContainsFunc(f.abandonedPeriods, func(p abandonedPeriod) bool { return p.IsAlone && p.overlaps(slot) }) {
+		if slices.ContainsFunc(h.rollbacks.periods, func(p abandonedPeriod) bool { return p.IsAlone && p.overlaps(slot) }) {
 			abandoned = append(abandoned, slot)
 		} else if slot.CPUReplicas > 0 {
 			highest.CPUMillis, highest.CPUTotalMillis = max(highest.CPUMillis, slot.CPUMillis), max(highest.CPUTotalMillis, slot.CPUTotalMillis)
@@ -361,7 +367,7 @@ func (f *facts) cutAbandonedCPU() {
 	}
 	drop(&h.Incidents, func(t Incident) bool {
 		// The last slot of a period also has minutes after the rollback, and a shortage in those counts.
-		isInPeriod := slices.ContainsFunc(f.abandonedPeriods, func(p abandonedPeriod) bool { return p.IsAlone && p.contains(t.Time) })
+		isInPeriod := slices.ContainsFunc(h.rollbacks.periods, func(p abandonedPeriod) bool { return p.IsAlone && p.contains(t.Time) })
 		return t.Kind.IsCPU() && isInPeriod && isCut[t.Time.Truncate(SlotLength).Unix()]
 	})
 }
@@ -378,7 +384,7 @@ func (h *History) slotOfDayBefore(slot *Slot, r size.Resource) *Slot {
 // rolledBack adds a remark, for a day after a rollback, that the shortages of the abandoned release no longer count. The remark is left out
 // while memory is being taken back to its earlier amount (isReverting), because that change has its own reason.
 func rolledBack(d *draft) {
-	r := d.lastRolledBack
+	r := d.history.rollbacks.last
 	if r == nil || d.history.Now.Sub(r.rolledBack) >= day || d.isReverting(size.Memory) {
 		return
 	}
@@ -394,7 +400,7 @@ func rolledBack(d *draft) {
 func (f *facts) releaseOf(signal Signal) string {
 	var found *release
 	var candidates int
-	for _, r := range f.releases {
+	for _, r := range f.history.rollbacks.releases {
 		hasEnded := !r.end.IsZero() && signal.Time.After(r.end.Add(resizeTime))
 		if hasEnded || !r.rolledBack.IsZero() || signal.Time.Before(r.begin.Add(-resizeTime)) {
 			continue
@@ -421,7 +427,7 @@ func (h *History) runsSeveralReleases() bool {
 
 // noteEarlierReleases sets d.EarlierReleases while earlier releases run beside a later one that has been short of memory, as during a
 // canary. It finds what they need by deciding again, as if the service had just been rolled back to them.
-func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
+func (d *Decision) noteEarlierReleases(s *stages, p *Policy, h *History) {
 	if !h.runsSeveralReleases() {
 		return
 	}
@@ -443,8 +449,8 @@ func (d *Decision) noteEarlierReleases(p *Policy, h *History) {
 	afterRollback := *h
 	afterRollback.Releases = append(slices.Clip(h.Releases), RunningReleases{h.Now, earlier})
 	capacity := func(d *Decision) int64 { return max(d.Recommended.MemoryBytes, d.RecommendedLimits.MemoryBytes) }
-	decisionAfterRollback := decide(p, &afterRollback, &allStages) // allStages has all steps of an ordinary decision.
-	if needed := capacity(&decisionAfterRollback); needed < capacity(d) {
+	decisionAfterRollback := s.decide(p, readHistory(p, &afterRollback))
+	if needed := capacity(&decisionAfterRollback.Decision); needed < capacity(d) {
 		d.EarlierReleases.MemoryBytes = needed
 		for _, r := range earlier {
 			d.EarlierReleases.Names = append(d.EarlierReleases.Names, r.Name)

@@ -51,7 +51,7 @@ type Policies func(service *Service) *recommender.Policy
 func ByPolicy(name string, params map[string]any, policies Policies) Contender {
 	return Contender{Name: name, Params: params, policies: policies, New: func(service *Service) Sizing {
 		policy := policies(service)
-		return func(h *recommender.History) size.Size { return recommender.Decide(policy, h).Target }
+		return func(h *recommender.History) size.Size { return recommender.DecideTarget(policy, h).Target }
 	}}
 }
 

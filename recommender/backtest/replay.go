@@ -89,7 +89,7 @@ type target struct {
 }
 
 func decide(policy *recommender.Policy, h *recommender.History) target {
-	d := recommender.Decide(policy, h)
+	d := recommender.DecideTarget(policy, h)
 	return target{allocation{d.Target, d.TargetLimits}, d.Adjustment(size.CPU), d.Lasting.Target, d.Adjustment(size.Memory).Cause}
 }
 

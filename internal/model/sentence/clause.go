@@ -164,7 +164,7 @@ func Clause(r size.Resource, f recommender.Finding) *tidemarkv1.Reason {
 		text = fmt.Sprintf(w.withEnd, recommender.Date(f.End))
 	case f.Amount > 0 && w.quotes: // The message has the amount rounded, and the sentence has it exactly.
 		text = quote(strings.Replace(f.Message, " "+recommender.Amount(r, f.Amount), " "+FormatAmount(r, f.Amount), 1))
-	case recommender.IsBarelySeen(f.Reason): // Too few runs of the service were measured, and only the message says how few.
+	case f.IsBarelySeen: // Too few runs of the service were measured, and only the message says how few.
 		text = quote(f.Message)
 	case w.quotes || !hasWording:
 		text = cmp.Or(quote(f.Message), w.plain)

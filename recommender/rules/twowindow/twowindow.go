@@ -153,7 +153,7 @@ func (r Rule) needMemory(h *recommender.History, need *recommender.Need) {
 	for _, signal := range h.Signals {
 		tooLittle := peak
 		if signal.Kill {
-			tooLittle = h.MemoryAt(signal)
+			tooLittle = signal.MemoryBytes
 		}
 		if raised := recommender.WithHeadroom(tooLittle, KilledMemoryHeadroom); h.Now.Sub(signal.Time) < r.LargeWindow && raised > amount {
 			why, headroom, used, amount = "that was too little", KilledMemoryHeadroom, tooLittle, raised

@@ -15,7 +15,6 @@ const (
 	levelSlots  = 3       // the mean of so many of the newest slots is the present load
 	pullToMean  = 1.0 / 3 // a low load is raised by this share of its gap to the day's mean, as load tends to come back
 	noiseWeight = 1.5     // usage that differs by 10 % from one slot to the next adds 15 % to the headroom
-	oddFactor   = 10      // a slot this many times above both the request and all other slots is left out of the day's mean
 
 	// The request is not changed while it is between these shares of the computed amount.
 	stayFrom, stayTo = 0.93, 1.1
@@ -71,7 +70,7 @@ func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
 		return
 	}
 	peak := slices.Max(recent)
-	today := withoutOddSlot(cpuSince(h, 24*time.Hour-recommender.SlotLength), h.Current.CPUMillis)
+	today := cpuSince(h, 24*time.Hour-recommender.SlotLength)
 	load := (mean(recent[max(0, len(recent)-levelSlots):]) + float64(peak)) / 2
 	load += pullToMean * max(0, mean(today)-load)
 	expected := int64(math.Ceil(load))
@@ -96,17 +95,6 @@ func cpuSince(h *recommender.History, length time.Duration) []int64 {
 		default:
 			use = append(use, slot.CPUMillis)
 		}
-	}
-	return use
-}
-
-// withoutOddSlot leaves out a single slot that is far above the request and above all other slots. It is probably a sample in the wrong
-// unit, and would otherwise set the mean for a whole day.
-func withoutOddSlot(use []int64, request int64) []int64 {
-	highest := slices.Index(use, slices.Max(use))
-	others := slices.Delete(slices.Clone(use), highest, highest+1)
-	if len(others) > 0 && use[highest] > oddFactor*max(request, slices.Max(others)) {
-		return others
 	}
 	return use
 }

@@ -104,12 +104,11 @@ func (m Memory) coverWindow(h *recommender.History, need *recommender.Need) {
 	addHeadroom(need, size.Memory, headroom)
 }
 
-// meanMemory returns the mean usage of the slots, or the peak if none is known. A slot is ten minutes of usage. The peak
-// ignores wrong measurements, so a value above it is one of those, and is left out.
+// meanMemory returns the mean usage of the slots, or the peak if none is known. A slot is ten minutes of usage.
 func meanMemory(slots []recommender.Slot, peak int64) float64 {
 	var sum, count float64
 	for i := range slots {
-		if use := slots[i].MemoryBytes; slots[i].MemoryReplicas > 0 && use > 0 && use <= peak {
+		if use := slots[i].MemoryBytes; slots[i].MemoryReplicas > 0 && use > 0 {
 			sum += float64(use)
 			count++
 		}

@@ -55,11 +55,6 @@ type facts struct {
 // newFacts asks the rule what the service needs. The history must come from readHistory, and is not changed. The order of the calls
 // matters, because each may read what those above it have set.
 func newFacts(p *Policy, read *History) *facts {
-	if read.isMadeUp {
-		madeUp := *read.reported
-		madeUp.Changes, madeUp.Current, madeUp.Limits, madeUp.Pins = read.Changes, read.Current, read.Limits, read.Pins
-		read = readHistory(p, &madeUp)
-	}
 	h := *read
 	// Widen the policy's bounds, so that a team's settings do not obstruct a pin, and a default maximum does not shrink a larger service.
 	f := &facts{policy: p.forPins(&h).withSoftMaxRaisedTo(h.Current), history: &h}

@@ -98,9 +98,6 @@ type History struct {
 	adoptedRequests    [2]int64  // CPU and memory: an override's request that a person has since written into the manifest, or 0
 	rollbacks          rollbacks // the releases that were rolled back
 
-	reported *History // what readHistory was given
-	isMadeUp bool     // some changes were erased after it was read
-
 	// Set by newFacts.
 	limitProtects    bool // the memory limit covers rare peaks, so the request has to cover only recent usage
 	needsCPUHeadroom bool // usage should stay well below the CPU request

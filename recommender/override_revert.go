@@ -364,7 +364,7 @@ func (f *facts) historyWithout(original *History, periods []*overridePeriod) *Hi
 		now.setAmount(period.resource, period.before)
 		h.Current, h.Limits = now.Size, now.Limits
 	}
-	h.isMadeUp = true
+	h.lasting = withoutTemporaryCPU(h.Changes)
 	return &h
 }
 

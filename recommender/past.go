@@ -17,7 +17,7 @@ package recommender
 // The order of the calls matters, because each reads what those above it have set. The reported history is not changed.
 func readHistory(p *Policy, reported *History) *History {
 	h := new(*reported)
-	h.traits, h.reported = p.Traits(), reported
+	h.traits = p.Traits()
 	h.noteMissingSeries()
 	h.dropImplausibleSamples()
 	h.resolveSignals()

@@ -303,9 +303,7 @@ func (h *History) cutAbandonedMemory() {
 		*Slot
 		period *abandonedPeriod
 	}
-	// Outside the periods, the highest value may be a wrong measurement. Such a value is ignored as long as it is the only one, but copying
-	// it into other slots would make it count. So the slots are lowered to the second highest value at least.
-	var highest, secondHighest, cache int64
+	var highest, cache int64      // outside the periods
 	var abandoned []abandonedSlot // oldest first
 	for _, slots := range [][]Slot{h.OlderUsage, h.Usage} {
 		for i := range slots {
@@ -313,13 +311,12 @@ func (h *History) cutAbandonedMemory() {
 			if j := slices.IndexFunc(h.rollbacks.periods, func(p abandonedPeriod) bool { return p.overlaps(slot) }); j >= 0 {
 				abandoned = append(abandoned, abandonedSlot{slot, &h.rollbacks.periods[j]})
 			} else {
-				highest, secondHighest = max(highest, slot.MemoryBytes), max(secondHighest, min(highest, slot.MemoryBytes))
-				cache = max(cache, slot.CacheBytes)
+				highest, cache = max(highest, slot.MemoryBytes), max(cache, slot.CacheBytes)
 			}
 		}
 	}
 	for _, slot := range abandoned {
-		estimate := secondHighest
+		estimate := highest
 		// A request may cover only the last day, and a weekly peak that is copied into that day would raise it. So where the usage is
 		// clearly that of the bad release, the same time of the day before is the better estimate.
 		isDistorted := slot.period.ShortBytes > 0 || slot.MemoryBytes > highest

@@ -117,33 +117,9 @@ func (f *facts) cpuLimitMayFall() bool {
 	return f.showsCPULimit
 }
 
-// NeedsCPUHeadroom reports whether usage should stay well below the CPU request. The answer is valid only while Decide runs.
-func (h *History) NeedsCPUHeadroom() bool { return h.needsCPUHeadroom }
-
-// idleMillis is the mean usage below which a service counts as nearly idle.
-const idleMillis = 100
-
-// needsCPUHeadroom reports whether a CPU request that only just covers the usage would do harm.
-func (f *facts) needsCPUHeadroom() bool {
-	h := f.history
-	switch {
-	case h.Pods.Stateful && !f.policy.ForSidecar:
-		return true // Others wait for a database, and it is hard to move when its node is busy.
-	case h.Pods.BoundToNodes && !f.policy.ForSidecar:
-		return true // Neither another replica nor another node can take its load.
-	case h.Autoscaler.Scales() && !h.Autoscaler.ByCPU && !f.policy.ForSidecar:
-		return true // The load of each replica grows until the autoscaler adds one, and only scaling by CPU is simulated.
-	case !f.policy.ForSidecar && !h.Autoscaler.ByCPU && h.meanCPU() < idleMillis:
-		return true // A single call from a client doubles its usage, and the headroom costs next to nothing.
-	case h.Pods.Engine != "":
-		return true // A runtime such as a JVM collects garbage in bursts that ten-minute values do not show.
-	case h.Limits.Known:
-		// A limit that equals the request would fall with it. The service would be near that limit all day, and keep needing temporary CPU.
-		return f.cpuLimitMayFall() && !h.hasLimitAboveRequest(size.CPU)
-	default: // There may be a limit. Where throttling is not measured, usage near the request is taken for a shortage.
-		return f.showsCPULimit || len(h.Usage) == 0 || !h.Usage[len(h.Usage)-1].ThrottlingKnown
-	}
-}
+// HasData reports whether the service is the main container of pods with data, such as a database. The answer is valid only while Decide
+// runs.
+func (h *History) HasData() bool { return h.hasData }
 
 // showsCPULimit reports whether the service was throttled, or has signalled that it is near a limit.
 func (h *History) showsCPULimit() bool {

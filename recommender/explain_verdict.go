@@ -211,8 +211,8 @@ func (d *draft) verdictOfUnchanged(r size.Resource) Verdict {
 		return Verdict{Obstacle: d.findingOf(override)}
 	}
 	asked := d.ruleNeed.Size.Get(r)
-	// Without floors, would the rule's amount be low enough for a resize? MinChange.Down is the smallest scale-down that the policy makes.
-	wouldFall := asked > 0 && float64(d.policy.roundUp(r, asked)) < (1-d.policy.MinChange.Down)*float64(current)
+	// Without floors, would the rule's amount be low enough for a resize?
+	wouldFall := asked > 0 && float64(d.policy.roundUp(r, asked)) < (1-d.minChange(r).Down)*float64(current)
 	if !wouldFall {
 		return Verdict{}
 	}

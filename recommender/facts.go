@@ -68,7 +68,7 @@ func newFacts(p *Policy, read *History) *facts {
 
 	f.findOverridePeriods()
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
-	h.needsCPUHeadroom = f.needsCPUHeadroom()
+	h.ownersCPUMillis, h.hasData = f.ownersCPU().RequestMillis, h.Pods.Stateful && !p.ForSidecar
 
 	// These calls take signals out of the history: those before a pin that a person has forced, and refusals that a fixed setting has
 	// caused. The remaining signals decide whether the memory limit protects the service against rare peaks, so that its request may follow
@@ -117,6 +117,16 @@ func (f *facts) changesInPlace() bool {
 	return f.history.traits.FollowsLoad || f.policy.MainFollowsLoad
 }
 
+// resizesCPUInPlace reports whether a change of CPU is expected to restart nothing. That is so for pods, and for other services whose agent
+// says so.
+func (f *facts) resizesCPUInPlace() bool {
+	h := f.history
+	if h.Pods.SlowCPUResize || f.policy.relatesResources() {
+		return false // The container needs a restart for other CPU, or may need one for the memory that changes with it.
+	}
+	return h.Pods.Known || h.HasInPlaceAgent
+}
+
 // followsLoad reports whether the request of a resource is resized often and in place, to track the recent usage. This never applies to a
 // memory limit, nor to CPU that the policy couples with memory.
 func (f *facts) followsLoad(r size.Resource) bool {
@@ -163,8 +173,8 @@ func (f *facts) useFineSteps(meets func(size.Resource) bool) {
 	}
 }
 
-// growsBelowFirstStep reports whether a request has to grow, but to less than one step of the policy. With steps of 50m, a request of 5m
-// that needs 8m would otherwise grow tenfold.
+// growsBelowFirstStep reports whether a request has to grow, but to less than one step of the policy. With steps of 64Mi, a request of 8Mi
+// that needs 12Mi would otherwise grow eightfold.
 func (f *facts) growsBelowFirstStep(r size.Resource) bool {
 	if f.policy.relatesResources() {
 		return false // The steps of CPU and memory belong together.

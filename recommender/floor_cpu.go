@@ -260,7 +260,7 @@ func neverThrottled(slots []Slot) bool {
 
 // cpuPeakFloor keeps the CPU limit at half of a recurring one-minute peak or above, where the limit would fall with the request.
 //
-// The rule takes a percentile of ten-minute medians, so it does not see a short peak such as the start of a JVM. Under a limit made for its
+// The rule takes a percentile of the peaks, so it does not see a rare one such as the start of a JVM. Under a limit made for its
 // idle time, the JVM would never finish starting.
 //
 // A service that can get temporary CPU needs this floor too, because that CPU comes too late for a start or a short peak. For such a

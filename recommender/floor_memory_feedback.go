@@ -212,10 +212,14 @@ func (f *facts) lastMemoryRestore() time.Time {
 // tooManyRaises is a guardrail that delays a raise of CPU after three raises within a day. It returns the reason and the end of the delay,
 // or zero values. A service that is busy while it starts would otherwise be raised, restart, and be raised again.
 //
-// A policy with MaxChange.Up splits a raise into many small ones. For such a policy, the guardrail counts how often CPU was doubled.
+// A raise in place restarts nothing, and a policy with MaxChange.Up splits a raise into many small ones. In those cases, the guardrail counts
+// how often CPU was doubled.
 func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	if r != size.CPU || !d.raises(r) || d.followsLoad(r) {
 		return Reason{}, time.Time{}
+	}
+	if d.resizesCPUInPlace() && !d.raisesCPULimit() {
+		return Reason{}, time.Time{} // The raise neither restarts the service nor lets it use more, so it cannot cause the next one.
 	}
 	raises := slices.DeleteFunc(d.history.resizesWithoutOverrides(size.CPU), func(change resize) bool {
 		return change.to < change.from || d.history.Now.Sub(change.time) >= 24*time.Hour
@@ -225,7 +229,7 @@ func tooManyRaises(d *draft, r size.Resource) (Reason, time.Time) {
 	for i, raise := range slices.Backward(raises) {
 		least = min(least, raise.from)
 		count := len(raises) - i
-		if d.policy.MaxChange.Up > 0 {
+		if d.policy.MaxChange.Up > 0 || d.resizesCPUInPlace() {
 			count = int(math.Log2(float64(d.Current.CPUMillis) / float64(least)))
 		}
 		if count >= maxRaisesPerDay { // The delay lasts until this raise is a day old.

@@ -205,9 +205,9 @@ func (f *facts) coolDownEnd(r size.Resource, length time.Duration) time.Time {
 		// A change of either CPU or memory may restart the service, so the two share one cool-down.
 		last = later(lastResize(size.CPU), lastResize(size.Memory))
 	}
-	if r == size.Memory && f.memoryMayAwaitRelease() {
-		// Less memory may have to wait for new pods, while running pods get the CPU of the same change at once. That resize of CPU must not
-		// start a cool-down for the memory.
+	if r == size.Memory && (f.resizesCPUInPlace() || f.memoryMayAwaitRelease()) {
+		// CPU that is resized in place may change twice a day, and would keep memory waiting for ever. And less memory may have to wait for
+		// new pods, while running pods get the CPU of the same change at once. Neither resize of CPU starts a cool-down for the memory.
 		last = lastResize(r)
 	}
 	// A request that follows the load is resized in place many times a day, and so has no cool-down.

@@ -110,7 +110,7 @@ func (ad *adviser) bestTrial(changed *Autoscaler) (trial, bool) {
 	best, found := ad.cheapest(changed, &ad.bounds, least, int64(ad.bounds.owners.request), ad.policy)
 	// A request that is resized in place to follow the load has no smallest change.
 	wouldFollowLoad := !changed.CPU.hasPercent() && ad.followsUnderAverageValue()
-	isTooSmallAStep := best.request < ad.present.request && best.request > (1-ad.policy.MinChange.Down)*ad.present.request
+	isTooSmallAStep := best.request < ad.present.request && best.request > (1-ad.minChange(size.CPU).Down)*ad.present.request
 	if found && isTooSmallAStep && !wouldFollowLoad {
 		best = ad.try(changed, int64(ad.present.request))
 	}

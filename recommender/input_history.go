@@ -99,10 +99,11 @@ type History struct {
 	rollbacks          rollbacks // the releases that were rolled back
 
 	// Set by newFacts.
-	limitProtects    bool // the memory limit covers rare peaks, so the request has to cover only recent usage
-	needsCPUHeadroom bool // usage should stay well below the CPU request
-	needsCalmCPU     bool // the CPU request must stay steady, and not follow the load
-	exitsWhenFull    bool // the runtime exits when its heap is full, so a Signal without Kill means a restart too
+	ownersCPUMillis int64 // the CPU request that a person last chose
+	limitProtects   bool  // the memory limit covers rare peaks, so the request has to cover only recent usage
+	hasData         bool  // the service is the main container of pods with data
+	needsCalmCPU    bool  // the CPU request must stay steady, and not follow the load
+	exitsWhenFull   bool  // the runtime exits when its heap is full, so a Signal without Kill means a restart too
 }
 
 // Change is a size that the service got.
@@ -167,7 +168,6 @@ type Slot struct {
 	CacheKnown       bool  // the page cache was measured
 	CacheBytes       int64 // the largest page cache of any replica; it is no part of MemoryBytes
 
-	// These matter only under a CPU limit or an autoscaler.
 	Starting      bool  // a replica was younger than StartTime, such as after a release; false if that is unknown
 	CPUPeakMillis int64 // the highest usage of any replica in one minute; 0 if that is unknown
 }
@@ -262,25 +262,6 @@ func slotsFrom(slots []Slot, from int64) []Slot {
 // completeSlots returns the slots without the one that has not ended yet, whose CPU usage is that of only a few minutes.
 func completeSlots(slots []Slot, now time.Time) []Slot {
 	return slots[:len(slots)-len(slotsFrom(slots, now.Unix()-slotSeconds+1))]
-}
-
-// CPU returns the CPU usage of the busiest replica in each slot since the given time, oldest first. It is for sizes that last. So it leaves
-// out the slot that has not ended, those in which the service was busy starting, and usage above the service's size until a second slot
-// confirms that.
-func (h *History) CPU(since time.Time) []int64 {
-	use := make([]int64, 0, len(h.Since(since)))
-	for run, slots := range h.slotRuns(completeSlots(h.Usage, h.Now)) {
-		if run.starting {
-			continue
-		}
-		slots = slotsFrom(slots, since.Unix())
-		for i := range slots {
-			if slot := &slots[i]; slot.CPUReplicas > 0 && slot.Start != h.unconfirmedCPU {
-				use = append(use, slot.CPUMillis)
-			}
-		}
-	}
-	return use
 }
 
 // WithHeadroom returns the amount and a share of it more, rounded up.

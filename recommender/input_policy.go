@@ -67,6 +67,8 @@ type Policy struct {
 	// FineStep is a smaller step that replaces Step in three cases: for a request that follows the load, as that is cheap to change; for a
 	// request that grows but needs less than one Step; and for CPU that falls to only a few steps. It is 0 where somebody chose Step.
 	FineStep size.Size
+	// FineMinChange replaces MinChange.Down for CPU that is resized in place. It is 0 where somebody chose MinChange.Down.
+	FineMinChange float64
 	// ModeMessages explains, by resource, a mode that nobody chose, and says how to get another mode.
 	ModeMessages [3]string
 	// Remarks say how the policy has come about, and are added to the reasons of each decision. One that reports a mistake, such as

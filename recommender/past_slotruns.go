@@ -178,14 +178,14 @@ func (t *timeline) noteStart(change *Change) {
 // isInPlace reports whether the next change is known to have restarted nothing. That is known in two cases:
 //
 //   - The change adds or takes back temporary CPU, which is for a surge of load, and leaves the memory request alone.
-//   - The pods have a CPU limit, so each slot says whether a replica was starting (Slot.Starting). Neither the slot of the change nor the
+//   - The service has pods, so each slot says whether a replica was starting (Slot.Starting). Neither the slot of the change nor the
 //     next one says so.
 func (t *timeline) isInPlace(change *Change) bool {
 	isTemporary := change.LastingCPU != CPU{} || change.CPUCause == reason.CPUGivenBack
 	if isTemporary && change.Size.MemoryBytes == t.current.Size.MemoryBytes {
 		return true
 	}
-	if !t.history.Pods.Known || change.Limits.CPUMillis == 0 {
+	if !t.history.Pods.Known {
 		return false
 	}
 	slots := t.history.Since(change.Time.Truncate(SlotLength))

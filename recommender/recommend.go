@@ -92,7 +92,7 @@ func (d *draft) fitNeed() {
 const fineBelowSteps = 4
 
 // policyForNeed returns the policy by which the need is rounded. If the CPU request falls to only a few ordinary steps, that is a copy with
-// the finer Policy.FineStep. With steps of 50m, a sidecar that needs 15m would otherwise keep 50m. The ordinary steps stay if a change of
+// the finer Policy.FineStep. With steps of 10m, a sidecar that needs 12m would otherwise keep 20m. The ordinary steps stay if a change of
 // CPU may change memory too. They also stay if the limit falls with the request, because the extra CPU then protects against throttling.
 func (d *draft) policyForNeed() *Policy {
 	p, need := d.policy, d.Need.CPUMillis
@@ -150,13 +150,23 @@ func (d *draft) smallChanges(allowed sizeRange) (small [3]bool) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		current, change := d.Current.Get(r), d.Recommended.Get(r)-d.Current.Get(r)
 		share := math.Abs(float64(change)) / float64(current)
-		isSmall := share < byDirection(d, r, d.policy.MinChange) && !d.skipsMinChange(r, allowed)
+		isSmall := share < byDirection(d, r, d.minChange(r)) && !d.skipsMinChange(r, allowed)
 		small[r] = change == 0 || isSmall
 	}
 	if d.policy.coupled() && small[size.CPU] != small[size.Memory] {
 		return [3]bool{}
 	}
 	return small
+}
+
+// minChange returns the smallest changes of a resource that are worth a resize. CPU that is resized in place is cheap to change, and is
+// raised in small steps, so it may fall in small steps too.
+func (f *facts) minChange(r size.Resource) Directions[float64] {
+	least := f.policy.MinChange
+	if r == size.CPU && f.resizesCPUInPlace() {
+		least.Down = cmp.Or(f.policy.FineMinChange, least.Down)
+	}
+	return least
 }
 
 // skipsMinChange reports whether the recommended change of a resource is made even if it is below Policy.MinChange.

@@ -50,11 +50,6 @@ func (h *hpa) target(resource corev1.ResourceName, container string) int32 {
 	return 0
 }
 
-// readsCPU reports whether there is an HPA with a metric of CPU.
-func (h *hpa) readsCPU() bool {
-	return h != nil && slices.ContainsFunc(h.metrics, func(m metric) bool { return m.resource == corev1.ResourceCPU })
-}
-
 // object returns what a source reads.
 func (h *hpa) object(name string) *autoscalingv2.HorizontalPodAutoscaler {
 	o := &autoscalingv2.HorizontalPodAutoscaler{}

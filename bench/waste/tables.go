@@ -72,10 +72,8 @@ func (t *tables) addUsage(p *play, c *playedContainer) {
 	}
 	slot, busiest := &h.Usage[len(h.Usage)-1], c.busiest()
 	slot.MemoryBytes, slot.CacheBytes = max(slot.MemoryBytes, int64(busiest.memory)), max(slot.CacheBytes, int64(busiest.cache))
-	if h.Limits.CPUMillis > 0 || p.hpa.readsCPU() { // The server reads these for no other service.
-		slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(busiest.cpu)))
-		slot.Starting = slot.Starting || now.Sub(t.started) < recommender.StartTime
-	}
+	slot.CPUPeakMillis = max(slot.CPUPeakMillis, int64(math.Ceil(busiest.cpu)))
+	slot.Starting = slot.Starting || now.Sub(t.started) < recommender.StartTime
 	if c.throttled {
 		slot.ThrottledSeconds += 60
 	}

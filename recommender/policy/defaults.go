@@ -23,7 +23,7 @@ var profiles = []struct {
 	rule recommender.Rule
 }{
 	{"balanced", usagerule.Balanced(byPeak)},
-	{"lean", usagerule.Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, NoiseHeadroom: 0.75, Memory: byPeak}},
+	{"lean", usagerule.Rule{CPUPercentile: 0.8, CPUWindow: recommender.Window, CPUHeadroom: 0.06, StatefulHeadroom: 0.2, Memory: byPeak}},
 	{"live", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: usagerule.LiveHeadroom, Memory: byPeak}},
 	{"burstable", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: usagerule.LiveHeadroom, Memory: byPeak, Burstable: true}},
 	{"stable", twowindow.Default()},
@@ -37,16 +37,17 @@ var byPeak = usagerule.Memory{Headroom: 0.15, SpikyHeadroom: 0.45, RequestWindow
 // builtIn has the value of each field that the policy file does not set. Sizes are rounded to Step, or to FineStep where a request is small
 // or cheap to change. SoftMax marks a maximum as only a default, which stops growth but scales no larger service down.
 var builtIn = recommender.Policy{
-	Name:      "default",
-	Rule:      profiles[0].rule,
-	Min:       size.Size{CPUMillis: 10, MemoryBytes: 32 << 20}, // below a step, so that small services stay small
-	Max:       size.Size{CPUMillis: 64_000, MemoryBytes: 256 << 30},
-	SoftMax:   [3]bool{size.CPU: true, size.Memory: true},
-	Step:      size.Size{CPUMillis: 50, MemoryBytes: 64 << 20},
-	FineStep:  size.Size{CPUMillis: 5, MemoryBytes: 16 << 20},
-	MinChange: recommender.Directions[float64]{Down: 0.15},
-	CoolDown:  recommender.Directions[time.Duration]{Down: 12 * time.Hour},
-	Modes:     recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
+	Name:          "default",
+	Rule:          profiles[0].rule,
+	Min:           size.Size{CPUMillis: 10, MemoryBytes: 32 << 20}, // so that small services stay small
+	Max:           size.Size{CPUMillis: 64_000, MemoryBytes: 256 << 30},
+	SoftMax:       [3]bool{size.CPU: true, size.Memory: true},
+	Step:          size.Size{CPUMillis: 10, MemoryBytes: 64 << 20},
+	FineStep:      size.Size{CPUMillis: 5, MemoryBytes: 16 << 20},
+	MinChange:     recommender.Directions[float64]{Down: 0.15},
+	FineMinChange: 0.05,
+	CoolDown:      recommender.Directions[time.Duration]{Down: 12 * time.Hour},
+	Modes:         recommender.Modes{CPU: recommender.ModeEnforce, Memory: recommender.ModeEnforce, Replicas: recommender.ModeEnforce},
 	Signals: recommender.SignalModes{
 		Kill: recommender.ModeEnforce, Refusal: recommender.ModeEnforce, NearLimit: recommender.ModeEnforce, Pressure: recommender.ModeEnforce,
 		CPU: recommender.ModeEnforce,
@@ -85,12 +86,15 @@ func setBuiltInMax(places map[string]yamlfile.Place, path string, p *recommender
 }
 
 // dropFineSteps turns the built-in fine step of a resource off if the file sets a step for it. Whoever writes a step expects all sizes to
-// be multiples of it.
+// be multiples of it. In the same way, a smallest scale-down that the file sets applies to CPU too.
 func dropFineSteps(places map[string]yamlfile.Place, path string, p *recommender.Policy) {
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		if _, given := findPlace(places, path, "step."+strings.ToLower(r.String())); given {
 			p.FineStep.Set(r, 0)
 		}
+	}
+	if _, given := findPlace(places, path, "min_change.down"); given {
+		p.FineMinChange = 0
 	}
 }
 

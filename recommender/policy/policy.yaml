@@ -31,10 +31,11 @@ defaults:
   #max: {replicas: 0}
 
   # Sizes are multiples of this. Unless you set it, requests that follow the usage move in steps of 5m and 16Mi, and so do those
-  # that grow but need less than one step, and CPU that falls below 200m without its limit.
-  #step: {cpu: 50m, memory: 64Mi}
+  # that grow but need less than one step, and CPU that falls below 40m without its limit.
+  #step: {cpu: 10m, memory: 64Mi}
 
   # Smaller changes are skipped, larger ones are made in parts (0% is no maximum). A single value applies to both directions.
+  # Unless you set min_change.down, CPU that is resized in place falls when that saves 5%.
   #min_change: {up: 0%, down: 15%}
   #max_change: {up: 0%, down: 0%}
 
@@ -141,11 +142,11 @@ defaults:
     #services: "web/*"
     #rule:
       #usage:
-        #cpu_percentile: 97% # of CPU usage that the request covers
+        #cpu_percentile: 90% # of the CPU peaks that the request covers; a peak is the busiest minute of ten
         #cpu_window: 8d # how far back that percentile looks
-        #cpu_headroom: 0% # added to the percentile; if you give it without the next one, that is 0%
-        #noise_headroom: 150% # the 90th percentile gets 4% and this much of the mean change from one ten minutes to the next; 0% is off
-        # For pods with data, or whose CPU limit moves with the request, noise_headroom gives a cpu_headroom of 20% instead.
+        #cpu_headroom: 8% # added to it; the request stays while half as much is left; if you give it without the next two, they are 0%
+        #stateful_cpu_headroom: 20% # the least headroom for pods with data
+        #noise_headroom: 0% # adds this much of the mean change from one peak to the next
         #memory_headroom: 15% # added to the memory peak if usage is steady; if you give it without the next two, they are 0
         #spiky_memory_headroom: 45% # what that rises to as the mean falls to 90% of the peak
         #request_window: 24h # the peak that a memory request follows where that is harmless; with 0s it always covers the memory_window

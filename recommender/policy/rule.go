@@ -28,6 +28,7 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 			{Name: "cpu_percentile", To: (*share)(&r.CPUPercentile)},
 			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
 			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
+			{Name: "stateful_cpu_headroom", To: (*share)(&r.StatefulHeadroom)},
 			{Name: "noise_headroom", To: (*share)(&r.NoiseHeadroom)},
 		}
 		return "usage", append(cpu, memoryFields(&r.Memory)...), func() recommender.Rule { return r }
@@ -138,9 +139,10 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 }
 
 // replacedBy maps a parameter to the fixed headroom that turns it off. Whoever writes `cpu_headroom: 20%` expects that headroom, and no
-// further one for noise.
+// further one for noise or for pods with data.
 var replacedBy = map[string]string{
-	"noise_headroom": "cpu_headroom", "spiky_memory_headroom": "memory_headroom", "request_window": "memory_headroom",
+	"stateful_cpu_headroom": "cpu_headroom", "noise_headroom": "cpu_headroom",
+	"spiky_memory_headroom": "memory_headroom", "request_window": "memory_headroom",
 }
 
 // honourHeadrooms sets each parameter in replacedBy to 0 if the policy gives its fixed headroom, but not the parameter itself.

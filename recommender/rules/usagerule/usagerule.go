@@ -6,40 +6,44 @@ package usagerule
 import (
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
-// Rule gives a service the CPU that was enough most of the time, or throughout the last hour if that is more, with some headroom. It reads
-// usage in slots, which are intervals of ten minutes. Noise is how much the usage varies from one slot to the next.
+// Rule gives a service the CPU that has covered its peaks most of the time, with some headroom. It reads usage in slots, which are
+// intervals of ten minutes. The peak of a slot is the usage in its busiest minute, so bursts count if they recur.
 //
-// It does not raise a request merely to restore the full headroom. A request stays as long as it covers the usage without CPUHeadroom, and
-// with half of the headroom for noise.
+// It does not raise a request merely to restore the full headroom. A request stays as long as it has half of that.
 type Rule struct {
-	CPUPercentile float64       // the share of the time for which CPU has to be enough
+	CPUPercentile float64       // the share of the slots whose peak the CPU has to cover
 	CPUWindow     time.Duration // how far back usage counts; a shorter window follows the load closer and changes sizes more often
 	CPUHeadroom   float64       // is added to that percentile, as a share of it
 
-	// NoiseHeadroom, if it is not 0, keeps CPU above the usual load too, by this multiple of how much usage varies from slot to slot.
-	// A fixed headroom would be wasted on a steady service, and too little for a noisy one.
+	// StatefulHeadroom, if it is higher, takes the place of CPUHeadroom for pods with data. Others wait for a database, and it is hard to
+	// move when its node is busy.
+	StatefulHeadroom float64
+	// NoiseHeadroom adds more headroom for a noisy service: this multiple of how much its peaks vary from one slot to the next.
 	NoiseHeadroom float64
 
 	Memory Memory // how memory is sized
 }
 
+// balancedHeadroom is the CPUHeadroom of the default profile.
+const balancedHeadroom = 0.08
+
 // Balanced returns the rule of the default profile. The rule Live, whose CPU request follows the load, falls back to this one where that is
 // not possible.
 func Balanced(memory Memory) Rule {
-	return Rule{CPUPercentile: 0.97, CPUWindow: recommender.Window, NoiseHeadroom: 1.5, Memory: memory}
+	return Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, CPUHeadroom: balancedHeadroom, StatefulHeadroom: 0.2, Memory: memory}
 }
 
-// Traits tells the recommender how long a peak of memory counts, and whether it may let the CPU request follow the load.
+// Traits tells the recommender how long a peak of memory counts, and whether it may let the CPU request follow the load. It may not for
+// somebody who has asked for more headroom than the default has.
 func (r Rule) Traits() recommender.Traits {
 	traits := r.Memory.traits()
-	traits.MayFollowLoad = r.NoiseHeadroom > 0
+	traits.MayFollowLoad = r.CPUHeadroom <= balancedHeadroom
 	return traits
 }
 
@@ -55,74 +59,52 @@ func (r Rule) Need(h *recommender.History) recommender.Need {
 	return need
 }
 
-const (
-	slotsPerHour = int(time.Hour / recommender.SlotLength)
-
-	usualPercentile = 0.9  // the usual load is this percentile of the usage
-	leastHeadroom   = 0.04 // above the usual load of a service without any noise
-	mostHeadroom    = 0.5  // the most headroom that noise may lead to
-
-	// roomyHeadroom replaces the headroom for noise where usage has to stay well below the request.
-	roomyHeadroom = 0.2
-)
+// mostHeadroom is the most headroom that noise may lead to.
+const mostHeadroom = 0.5
 
 // needCPU sets the CPU in need. Each call of need.Set replaces the amount, and adds a clause to the explanation. An amount of 0 means
-// unknown. There are four steps:
+// unknown. There are three steps:
 //
-//  1. used is the CPUPercentile of the usage, or the lowest slot of the last hour if that is more.
-//  2. The need is used plus CPUHeadroom.
-//  3. usual is the 90th percentile of the usage. The need is raised to usual plus the headroom for noise.
-//  4. A request below the need stays if it is at least enough. That is used, or usual plus half of its headroom if that is more.
+//  1. The usual load is the CPUPercentile of the peaks, or the lower peak of the last two slots if that is more.
+//  2. The need is the usual load with headroom.
+//  3. A request below the need stays if it has half of that headroom.
 //
-// For example, under Balanced, used is 1000m, usual is 900m, and the noise is 10 %. The headroom for noise is 4 % + 1.5 * 10 % = 19 %, so
-// the need is 1071m. A request of 1000m stays, and one of 950m is raised to 1071m.
+// For example, under Balanced, a usual load of 1000m needs 1080m. A request of 1040m stays, and one of 1030m is raised to 1080m.
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
-	use := h.CPU(h.Now.Add(-r.CPUWindow))
-	if len(use) == 0 {
+	headroom := r.CPUHeadroom
+	if h.HasData() {
+		headroom = max(headroom, r.StatefulHeadroom)
+	}
+	peaks := h.CPUPeaks(h.Now.Add(-r.CPUWindow), headroom)
+	if len(peaks.Millis) == 0 {
 		need.Set(size.CPU, 0, "its typical CPU usage is not known yet")
 		return
 	}
-	// The last hour counts with its lowest slot, and not with its mean. A burst would raise the mean, but it is over before a resize could
-	// help, and comes back after the next scale-down.
-	var lastHourMin int64
-	if len(use) >= slotsPerHour {
-		lastHourMin = slices.Min(use[len(use)-slotsPerHour:])
+	if r.NoiseHeadroom > 0 {
+		headroom = withNoise(headroom, r.NoiseHeadroom*noiseOf(peaks.Millis))
 	}
-	noise := noiseOf(use) // This comes first, because Percentile reorders the values.
-	used := recommender.Percentile(use, r.CPUPercentile)
-	why := fmt.Sprintf("%.4g %% of the time in the last %s it used at most %s", 100*r.CPUPercentile, h.DescribeWindow(r.CPUWindow), recommender.Cores(used))
-	if lastHourMin > used {
-		used, why = lastHourMin, "throughout the last hour it used at least "+recommender.Cores(lastHourMin)
+	usual := peaks.Percentile(r.CPUPercentile)
+	why := fmt.Sprintf("in the last %s, %.4g %% of its peaks were at most %s", h.DescribeWindow(r.CPUWindow), 100*r.CPUPercentile, recommender.Cores(usual))
+	// A percentile of days takes hours to notice that the load has grown. One high slot may be a burst that is over before a resize could
+	// help, so it takes two.
+	if present := h.PresentCPUPeak(); present > usual {
+		usual, why = present, "in the last 20 minutes it has twice used at least "+recommender.Cores(present)
 	}
-	if used == 0 && h.Pods.LowPriority { // Placeholder pods, which only reserve room on nodes, really use none.
+	if usual == 0 && h.Pods.LowPriority { // Placeholder pods, which only reserve room on nodes, really use none.
 		need.Set(size.CPU, 0, "it uses no CPU, which gives nothing to size it by")
 		return
 	}
-	if used == 0 {
+	if usual == 0 {
 		need.Set(size.CPU, 0, "its CPU usage is reported as 0, which no running service has")
 		return
 	}
-	need.Set(size.CPU, used, why, recommender.Value{Name: "used_cpu_millis", Value: float64(used)})
-	// Some services, such as databases, must stay well below their request. They get a fixed headroom in place of the one for noise.
-	if r.NoiseHeadroom > 0 && h.NeedsCPUHeadroom() {
-		r.CPUHeadroom, r.NoiseHeadroom = max(r.CPUHeadroom, roomyHeadroom), 0
+	need.Set(size.CPU, usual, why, recommender.Value{Name: "used_cpu_millis", Value: float64(usual)})
+	if headroom == 0 {
+		return
 	}
-	if r.CPUHeadroom > 0 {
-		addHeadroom(need, size.CPU, r.CPUHeadroom)
-	}
-	enough := used // the smallest current request that is not raised
-	if r.NoiseHeadroom > 0 {
-		usual := max(lastHourMin, recommender.Percentile(use, min(usualPercentile, r.CPUPercentile)))
-		headroom := withNoise(leastHeadroom, r.NoiseHeadroom*noise)
-		enough = max(enough, recommender.WithHeadroom(usual, headroom/2))
-		if amount := recommender.WithHeadroom(usual, headroom); amount > need.Size.CPUMillis {
-			need.Set(size.CPU, amount, fmt.Sprintf("its usual load of %s gets %.4g %% headroom for how much it varies, which is %s",
-				recommender.Cores(usual), 100*headroom, recommender.Amount(size.CPU, amount)))
-		}
-	}
-	if current := h.Current.CPUMillis; enough <= current && current < need.Size.CPUMillis {
-		need.Set(size.CPU, current,
-			"CPU grows only when usage comes closer to the request, so it keeps "+recommender.Amount(size.CPU, current))
+	amount, enough := addHeadroom(need, size.CPU, headroom), recommender.WithHeadroom(usual, headroom/2)
+	if current := h.Current.CPUMillis; enough <= current && current < amount {
+		need.Set(size.CPU, current, "CPU grows only when usage comes closer to the request, so it keeps "+recommender.Amount(size.CPU, current))
 	}
 }
 

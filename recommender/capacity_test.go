@@ -61,8 +61,8 @@ func TestOnlyACPULimitIsDoubled(t *testing.T) {
 	}{
 		"equal":                 {1000, 1000, 400, 2000, 2000},
 		"above, throttled":      {1500, 900, 400, 2000, 3000},
-		"above, at its request": {4000, 990, 0, 1050, 4000}, // the usage of the last hour plus 4 %
-		"none, at its request":  {0, 990, 0, 1050, 0},
+		"above, at its request": {4000, 990, 0, 1070, 4000}, // the usage of the last 20 minutes plus 8 %
+		"none, at its request":  {0, 990, 0, 1070, 0},
 	} {
 		h := steady(has(1, 1, 1), 950, gib/2)
 		h.Limits = size.Limits{Known: true, CPUMillis: test.limit}

@@ -495,7 +495,7 @@ func TestThrottlingOnProbationBringsTheCPULimitBack(t *testing.T) {
 	require.EqualValues(t, 4000, cpu(), "%+v", c.decide())
 	for range 20 {
 		c.idle(day)
-		require.EqualValues(t, 150, cpu(), "%+v", c.decide())
+		require.EqualValues(t, 120, cpu(), "%+v", c.decide())
 	}
 }
 

@@ -145,7 +145,7 @@ type stages struct {
 }
 
 var allStages = stages{
-	caps:       []func(*draft){capMemory, capToPins, keepAsleep},
+	caps:       []func(*draft){capMemory, capToAutoscaler, capToPins, keepAsleep},
 	floors:     floorFuncs,
 	remarks:    []func(*draft){reportChangeNotApplied, reportOOMLoop, reportOOMCap, reportCrashes, unsizedResources, reportUnlikelyLimit, rolledBack, reportFewBusyPods, atAutoscalersMaximum},
 	guardrails: guardrails,

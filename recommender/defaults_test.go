@@ -31,26 +31,6 @@ func hasPolicy(t *testing.T, defaults string) func(*container) {
 	return func(c *container) { c.policy = *p }
 }
 
-func TestCPUHasRoomWhereAPeakCannotBeHelpedOrRoomIsCheap(t *testing.T) {
-	for name, test := range map[string]struct {
-		uses, gets int64
-		change     func(*recommender.History)
-	}{
-		"a plain service": {1000, 1050, func(*recommender.History) {}},
-		"a DaemonSet":     {1000, 1200, func(h *recommender.History) { h.Pods.BoundToNodes = true }},
-		"a JVM":           {1000, 1200, func(h *recommender.History) { h.Pods.Engine = "jvm" }},
-		"a queue's workers": {1000, 1200, func(h *recommender.History) {
-			h.Autoscaler = recommender.Autoscaler{Name: "keda", HasOtherMetrics: true}
-		}},
-		"nearly idle": {50, 60, func(*recommender.History) {}},
-	} {
-		h := steady(has(4, 1, 2), test.uses, gib/2)
-		h.Limits.Known, h.Pods.Known = true, true
-		test.change(h)
-		require.Equal(t, test.gets, recommender.Decide(shipped(t, "balanced"), h).Recommended.CPUMillis, name)
-	}
-}
-
 func TestDefaultChoosesRequestAndLimitByWhatThePodIs(t *testing.T) {
 	const followed, window = 432, 1216 // 400 MiB and 5 %; 800 MiB and 45 %
 	isSidecar := func(c *container) { c.policy = *policy.Default().ForSidecar("shop/web", "envoy", nil) }
@@ -183,37 +163,6 @@ func TestMemoryThatFollowsDoesNotHoldCPUInItsCoolDown(t *testing.T) {
 	c.idle(time.Hour)
 	c.policy.Max.CPUMillis = 50
 	require.NotContains(t, reasonCodes(c.decide()), reason.CoolDown)
-}
-
-func TestCPUHeadroomFollowsTheNoiseUnlessUsageHasToStayBelowTheRequest(t *testing.T) {
-	isNoisy := func(c *container) {
-		for i := 0; i < len(c.Usage); i += 2 {
-			c.Usage[i].CPUMillis = 900
-		}
-	}
-	hasDailyHour := func(c *container) {
-		for i := range c.Usage {
-			if i%144 < 6 {
-				c.Usage[i].CPUMillis = 2000
-			}
-		}
-	}
-	for name, test := range map[string]struct {
-		story story
-		want  int64
-	}{
-		"steady":                {nil, 1050},
-		"noisy":                 {story{isNoisy}, 1200},
-		"an hour's peak a day":  {story{hasDailyHour}, 2000},
-		"data":                  {story{func(c *container) { c.Pods.Stateful = true }}, 1200},
-		"nothing about limits":  {story{func(c *container) { c.Limits, c.Changes[0].Limits = size.Limits{}, size.Limits{} }}, 1200},
-		"a headroom of its own": {story{hasPolicy(t, "rule: {usage: {cpu_headroom: 10%}}"), isNoisy}, 1100},
-	} {
-		c := newPlainService()
-		c.Current.CPUMillis, c.Changes[0].Size.CPUMillis = 4000, 4000
-		c.Usage = steady(c.Current, 1000, gib).Usage
-		require.Equal(t, test.want, test.story.tell(c).decide().Recommended.CPUMillis, name)
-	}
 }
 
 func TestSidecarGetsFineStepsOfCPUUnderItsLimit(t *testing.T) {

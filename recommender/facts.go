@@ -68,6 +68,7 @@ func newFacts(p *Policy, read *History) *facts {
 
 	f.findOverridePeriods()
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
+	h.movesCPULimit = f.cpuLimitMayFall()
 	h.ownersCPUMillis, h.hasData = f.ownersCPU().RequestMillis, h.Pods.Stateful && !p.ForSidecar
 
 	// These calls take signals out of the history: those before a pin that a person has forced, and refusals that a fixed setting has

@@ -122,18 +122,29 @@ func (p *Policy) fitCatalogue(need size.Size, within sizeRange) (best size.Size,
 // fitRatio returns the fewest steps of CPU, each with its memory, that cover the need, as far as the range allows. The second result is
 // false if no number of steps is in the range.
 func (p *Policy) fitRatio(need size.Size, within sizeRange) (size.Size, bool) {
-	step := p.coupledStep()
-	least := max(ceilDiv(within.low.CPUMillis, step.CPUMillis), ceilDiv(within.low.MemoryBytes, step.MemoryBytes), 1)
-	most := min(within.high.CPUMillis/step.CPUMillis, within.high.MemoryBytes/step.MemoryBytes)
-	steps := max(ceilDiv(need.CPUMillis, step.CPUMillis), ceilDiv(need.MemoryBytes, step.MemoryBytes), least)
+	least := max(p.stepsCovering(size.CPU, within.low.CPUMillis), p.stepsCovering(size.Memory, within.low.MemoryBytes), 1)
+	most := min(p.stepsCovering(size.CPU, within.high.CPUMillis+1), p.stepsCovering(size.Memory, within.high.MemoryBytes+1)) - 1
+	steps := max(p.stepsCovering(size.CPU, need.CPUMillis), p.stepsCovering(size.Memory, need.MemoryBytes), least)
 	steps = min(steps, most)
-	return size.Size{CPUMillis: steps * step.CPUMillis, MemoryBytes: steps * step.MemoryBytes}, least <= most
+	return size.Size{CPUMillis: p.amountOfSteps(size.CPU, steps), MemoryBytes: p.amountOfSteps(size.Memory, steps)}, least <= most
 }
 
-// coupledStep returns a step of CPU and its memory.
-func (p *Policy) coupledStep() size.Size {
-	cpu := max(p.Step.CPUMillis, 1)
-	return size.Size{CPUMillis: cpu, MemoryBytes: max(cpu*p.MemoryPerCore/1000, 1)}
+// stepInThousandths returns a thousand times the step of a resource. The memory that goes with a step of CPU is no whole number of bytes.
+// If it were rounded, a core would come with a little less than Policy.MemoryPerCore.
+func (p *Policy) stepInThousandths(r size.Resource) int64 {
+	if r == size.Memory && p.MemoryPerCore > 0 {
+		return max(max(p.Step.CPUMillis, 1)*p.MemoryPerCore, 1000)
+	}
+	return max(p.Step.Get(r), 1) * 1000
+}
+
+// stepsCovering returns the fewest steps of a resource that give at least an amount.
+func (p *Policy) stepsCovering(r size.Resource, amount int64) int64 {
+	return ceilDiv(amount*1000, p.stepInThousandths(r))
+}
+
+func (p *Policy) amountOfSteps(r size.Resource, steps int64) int64 {
+	return steps * p.stepInThousandths(r) / 1000
 }
 
 // neighbours returns the next smaller and the next larger amount of a resource that the policy's steps or catalogue have. Beyond the ends
@@ -150,11 +161,7 @@ func (p *Policy) neighbours(r size.Resource, amount int64) (lower, higher int64)
 		}
 		return lower, higher
 	}
-	step := max(p.Step.Get(r), 1)
-	if r != size.Replicas && p.MemoryPerCore > 0 {
-		step = p.coupledStep().Get(r)
-	}
-	return (amount - 1) / step * step, (amount/step + 1) * step
+	return p.amountOfSteps(r, max(p.stepsCovering(r, amount)-1, 0)), p.amountOfSteps(r, p.stepsCovering(r, amount+1))
 }
 
 // roundUp returns the smallest amount of a resource that the policy allows and that covers the given one. It ignores the maximum.

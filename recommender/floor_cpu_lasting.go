@@ -177,6 +177,9 @@ func (f *facts) grownCPU() CPU {
 	if asked <= lasting.RequestMillis {
 		return lasting
 	}
+	if f.cpuLimitMayFall() { // With only the rule's headroom, the usual load would be near the limit, and need temporary CPU all day.
+		asked = times(1/nearCPULimit, asked)
+	}
 	grown := CPU{RequestMillis: f.policy.roundUp(size.CPU, asked), LimitMillis: lasting.LimitMillis}
 	// The limit grows in proportion, unless it is sized apart from the request and is still above the new request.
 	if !f.keepsLimit(size.CPU) || grown.RequestMillis >= lasting.LimitMillis {

@@ -183,8 +183,7 @@ func (f *facts) surgeCap() CPU {
 // beyondSurgeCap raises the CPU limit by a quarter for each hour of throttling, once signals have taken it to surgeCap. That lets a service
 // whose load has really grown go on growing, slowly.
 //
-// The rule cannot do that: it raises CPU only when usage exceeds the request, which cannot happen under a limit that equals the request.
-// The service would stay throttled for good.
+// The rule is too slow for that. Under a limit that equals the request, it sees no more usage than the request, and adds only its headroom.
 func beyondSurgeCap(f *facts) []Floor {
 	h := f.history
 	limit := h.capacity(size.CPU)

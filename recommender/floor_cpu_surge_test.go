@@ -18,7 +18,7 @@ import (
 const sampleTime = 30 * time.Second
 
 // loadedPod is a pod with a source and an agent. It has used 800m for 8 days. If it can use more than it requests, it needs only
-// 850m, so a request of one core is scaled down, and one of 900m stays.
+// 870m, so a request of one core is scaled down, and one of 900m stays.
 type loadedPod struct {
 	container
 	detector recommender.CPUDetector
@@ -106,7 +106,7 @@ func TestSurgeIsAnsweredInAMinuteAndGivenBack(t *testing.T) {
 		"Guaranteed":        {"balanced", cpu(1000, 1000), cpu(4000, 4000), nil},
 		"live":              {"{live: {cpu_headroom: 0%}}", cpu(1000, 1000), cpu(4000, 4000), nil},
 		"a tight size":      {"balanced", cpu(900, 900), cpu(3600, 3600), nil},
-		"an odd size":       {"balanced", cpu(1013, 1013), cpu(4100, 4100), nil},
+		"an odd size":       {"balanced", cpu(1013, 1013), cpu(4060, 4060), nil},
 		"a higher limit":    {"balanced", cpu(900, 1500), cpu(900, 6000), nil},
 		"a ratio":           {"balanced", cpu(900, 1333), cpu(3600, 5332), func(p *loadedPod) { p.policy.Limits = recommender.LimitsRatio }},
 		"a busy neighbour":  {"balanced", cpu(900, 0), cpu(3600, 0), func(p *loadedPod) { p.isStarved = true }},
@@ -186,9 +186,9 @@ func TestWhatTheRuleHasAskedForAllDayIsLasting(t *testing.T) {
 	p.run(23*time.Hour, 3200)
 	require.Equal(t, cpu(1000, 1000), p.decide().Lasting.Target)
 
-	require.Equal(t, cpu(3850, 3850), p.run(day, 3200))
+	require.Equal(t, cpu(3840, 3840), p.run(day, 3200))
 	require.Zero(t, p.decide().Lasting, "none of it is temporary, so new pods are scheduled by it")
-	require.Equal(t, cpu(3850, 3850), p.run(8*day, 3200))
+	require.Equal(t, cpu(3840, 3840), p.run(8*day, 3200))
 }
 
 func TestSurgeOfSomeHoursLeavesNoLastingCPU(t *testing.T) {
@@ -218,7 +218,7 @@ func TestGrowthBeyondTheCapOfSignalsGoesOnSlowly(t *testing.T) {
 		require.Contains(t, reasons(d), "eight times", rule)
 
 		require.Equal(t, cpu(10_000, 10_000), p.run(time.Hour, 14_000), rule)
-		require.Equal(t, cpu(15_650, 15_650), p.run(5*time.Hour, 14_000), rule)
+		require.Equal(t, cpu(15_630, 15_630), p.run(5*time.Hour, 14_000), rule)
 		require.Equal(t, cpu(1000, 1000), p.decide().Lasting.Target, rule)
 	}
 }
@@ -352,7 +352,12 @@ func TestAnyLoadLeavesTheLastingSizeAndStaysUnderTheCap(t *testing.T) {
 			require.LessOrEqual(t, has.LimitMillis, 8*before.LimitMillis)
 			require.Equal(t, before.LimitMillis == 1000, has.RequestMillis == has.LimitMillis, "it stays in its QoS class")
 		}
-		require.Equal(t, before, p.run(90*time.Minute, 800), "%+v", p.decide())
+		after := p.run(90*time.Minute, 800)
+		require.Equal(t, before.LimitMillis, after.LimitMillis, "%+v", p.decide())
+		require.Zero(t, p.decide().Lasting)
+		if after != before { // A load in two slots has raised a request below the limit, which waits for its cool-down.
+			require.Equal(t, cpu(870, before.LimitMillis), cpu(p.decide().Recommended.CPUMillis, p.decide().RecommendedLimits.CPUMillis))
+		}
 	})
 }
 

@@ -109,6 +109,7 @@ func TestCPULimitStaysAtHalfOfARecurringPeak(t *testing.T) {
 			for i, peak := range test.peaks {
 				h.Usage[i].CPUPeakMillis, h.Usage[i].Starting = peak, i == release
 			}
+			p.Step.CPUMillis = 50 // All rules then give an idle service the same.
 			d := recommender.Decide(&p, h)
 			require.Equal(t, []int64{test.wantRequest, test.wantLimit}, []int64{d.Target.CPUMillis, d.TargetLimits.CPUMillis}, "%s, %s", name, rule)
 		}

@@ -83,8 +83,12 @@ func TestEveryGuardIsNeeded(t *testing.T) {
 			kills(h, 6*gib, 1)
 		}},
 		"reportOOMLoop": {policy: policy{Rule: fixed(usual)}, happens: func(h history) { kills(h, 8*gib, 3) }, target: has(4, 10, 2), code: "CRASH_LOOP"},
-		"capMemory":     {happens: func(h history) { *h = *steady(usual, 4000, 15*gib/2); h.Limits.Known = true }, target: usual},
-		"memoryUsed":    {policy: policy{Rule: fixed(has(4, 1, 2))}, target: has(4, 3, 2)},
+		"capMemory":     {happens: func(h history) { *h = *steady(usual, 3700, 15*gib/2); h.Limits.Known = true }, target: usual},
+		"capToAutoscaler": {target: usual, recommended: usual, happens: func(h history) {
+			*h = *steady(usual, 3900, 13*gib/2)
+			h.Limits.Known, h.Autoscaler = true, onCPU(90, 1, 9)
+		}},
+		"memoryUsed": {policy: policy{Rule: fixed(has(4, 1, 2))}, target: has(4, 3, 2)},
 		"reportOOMCap": {policy: policy{Rule: fixed(has(4, 64, 2))}, target: has(4, 64, 2), code: "OOM_CAP", happens: func(h history) {
 			resized(h, usual, sizes{50 * minute: has(4, 10, 2), 40 * minute: has(4, 20, 2), 30 * minute: has(4, 40, 2), 20 * minute: has(4, 64, 2)})
 			for i, change := range guaranteed(h).Changes {

@@ -17,12 +17,13 @@ import (
 // recorded usage and another request. hpa_replay.go does that for CPU, and hpa_workingset.go for memory. Here, "target" means the value
 // that the autoscaler aims at.
 //
-// A decision calls this file at three points:
+// A decision calls this file at four points:
 //  1. autoscaledSize returns floors, which are amounts that the service should at least have. Under a utilization target, the floor comes
 //     from the replay (floorForUtilization). Under an averageValue target, it keeps the request above that value (aboveAverageValue).
 //  2. atAutoscalersMaximum tells people if the autoscaler has no replica left to add.
 //  3. The function autoscaler is a guardrail, a last check of the recommended change. It holds back a change that would work against the
 //     autoscaler, such as more CPU for a load that more replicas should take (suitsAutoscaler).
+//  4. capToAutoscaler lowers what the policy's rule asks for, so that such a raise is not even recommended.
 //
 // Lasting CPU is the CPU without the temporary part that was added for a surge of load. A slot is ten minutes of usage.
 
@@ -212,6 +213,27 @@ func autoscaler(d *draft, r size.Resource) Reason {
 	return Reason{reason.Autoscaled, fmt.Sprintf("the autoscaler %.80q scales on %s utilization, and answers a change of the load with replicas", a.Name, r)}
 }
 
+// mayAddReplicaForCPU reports whether an autoscaler would answer a higher CPU utilization with another replica.
+func (h *History) mayAddReplicaForCPU() bool {
+	return h.Autoscaler.scalesBy(size.CPU) && !h.isAtMaximum() && !h.Autoscaler.Gone
+}
+
+// isHiddenInPodSum reports whether the container is a sidecar whose CPU the autoscaler sees only in the sum of the pod.
+func (f *facts) isHiddenInPodSum() bool {
+	return f.policy.ForSidecar && f.history.Autoscaler.CPU.OwnPercent == 0
+}
+
+// capToAutoscaler keeps the rule from asking for more CPU than the owner gave a service whose replicas follow the CPU utilization. Under a
+// target of 80 %, the peaks of a replica reach its request whatever that is. A raise would only lead to fewer replicas with higher peaks.
+func capToAutoscaler(d *draft) {
+	if !d.history.mayAddReplicaForCPU() || d.isHiddenInPodSum() || d.ruleNeed.Advised {
+		return
+	}
+	if most := max(d.lastingCPU.RequestMillis, d.ownersCPU().RequestMillis); 0 < most && most < d.Need.CPUMillis {
+		d.setNeed(size.CPU, most, "its HPA answers more load with replicas, so usage asks for no more than "+Amount(size.CPU, most))
+	}
+}
+
 // suitsAutoscaler reports whether the recommended change of a request leaves the autoscaler able to do its job.
 func (d *draft) suitsAutoscaler(r size.Resource) bool {
 	h, recommended := d.history, d.Recommended.Get(r)
@@ -221,15 +243,12 @@ func (d *draft) suitsAutoscaler(r size.Resource) bool {
 		floor := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == reason.Autoscaled })
 		return recommended >= d.lastingSize().Get(r) || floor == nil || recommended >= floor.Amount
 	}
-	// The rest is about raises. More replicas do not cure a lack of memory, and an autoscaler that is at its maximum or deleted adds none.
-	if r == size.Memory || h.isAtMaximum() || h.Autoscaler.Gone {
+	// The rest is about raises. More replicas do not cure a lack of memory.
+	if r == size.Memory || !h.mayAddReplicaForCPU() {
 		return true
 	}
-	isHiddenInPodSum := d.policy.ForSidecar && h.Autoscaler.CPU.OwnPercent == 0
-	if !d.Adjustments[r].Temporary && (isHiddenInPodSum || recommended <= d.ownersCPU().RequestMillis) {
-		// Either the raise only restores CPU that the owner had given the service, or the container is a sidecar. The autoscaler sees
-		// only the sum of the pod, in which a sidecar's shortage does not show.
-		return true
+	if !d.Adjustments[r].Temporary && (d.isHiddenInPodSum() || recommended <= d.ownersCPU().RequestMillis) {
+		return true // The autoscaler does not see the shortage, or the raise only restores CPU that the owner had given the service.
 	}
 	// Higher usage is the autoscaler's job. If the request rose too, there would be fewer replicas, each would use more, and the request
 	// would rise again. So a raise passes only for a floor that is not urgent, and only in three cases:

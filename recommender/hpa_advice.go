@@ -99,8 +99,13 @@ func (f *facts) mayAdviseAutoscaler(d *Decision) bool {
 // bestTrial returns the trial with the request that Tidemark would choose under a changed autoscaler, and whether any request is within the
 // bounds. If the best request is too close to the present one for the policy to resize, the trial keeps the present one.
 func (ad *adviser) bestTrial(changed *Autoscaler) (trial, bool) {
-	// Try no request below what the usage calls for, unless the present one is lower already.
+	// Try no request below what the usage calls for, unless the present one is lower already. A request that is resized in place to follow
+	// the load is not sized by the peaks of days, and has no smallest change.
 	least := min(ad.lastingRuleNeed.Size.CPUMillis, int64(ad.present.request))
+	wouldFollowLoad := !changed.CPU.hasPercent() && ad.followsUnderAverageValue()
+	if wouldFollowLoad {
+		least = 0
+	}
 	if !changed.CPU.hasPercent() {
 		// Under an averageValue target, the request must stay above this container's share of that value. Requests do not affect such a
 		// threshold, hence the zeros.
@@ -108,8 +113,6 @@ func (ad *adviser) bestTrial(changed *Autoscaler) (trial, bool) {
 		least = max(least, int64(valueHeadroom*value))
 	}
 	best, found := ad.cheapest(changed, &ad.bounds, least, int64(ad.bounds.owners.request), ad.policy)
-	// A request that is resized in place to follow the load has no smallest change.
-	wouldFollowLoad := !changed.CPU.hasPercent() && ad.followsUnderAverageValue()
 	isTooSmallAStep := best.request < ad.present.request && best.request > (1-ad.minChange(size.CPU).Down)*ad.present.request
 	if found && isTooSmallAStep && !wouldFollowLoad {
 		best = ad.try(changed, int64(ad.present.request))

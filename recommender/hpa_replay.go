@@ -213,7 +213,8 @@ const (
 // about the same it takes the largest, which needs the fewest replicas.
 func (p *replay) cheapest(a *Autoscaler, bounds *requestBounds, least, most int64, policy *Policy) (best trial, found bool) {
 	cheaper, lowestCost := make([]trial, 0, 16), math.Inf(1) // Each trial in it is cheaper than all before it.
-	for request := most; request >= max(least, 1); request = nextRequest(policy, request) {
+	least = policy.roundUp(size.CPU, max(least, int64(math.Ceil(bounds.leastRequest)), 1))
+	for request := most; request > 0; request = nextRequest(policy, request, least) {
 		t := p.try(a, request)
 		if !bounds.allowsIgnoringShortages(&t) {
 			break
@@ -231,13 +232,14 @@ func (p *replay) cheapest(a *Autoscaler, bounds *requestBounds, least, most int6
 	return trial{}, false
 }
 
-// nextRequest returns a smaller request that the policy can give, or 0.
-func nextRequest(policy *Policy, request int64) int64 {
-	if next := policy.roundUp(size.CPU, times(requestStep, request)); next < request {
-		return next
+// nextRequest returns a smaller request that the policy can give, or 0 if the request is down to least. The last one is least itself,
+// because the cheapest request is often the smallest that is allowed.
+func nextRequest(policy *Policy, request, least int64) int64 {
+	if request <= least {
+		return 0
 	}
-	next, _ := policy.neighbours(size.CPU, request)
-	return next
+	lower, _ := policy.neighbours(size.CPU, request)
+	return max(least, min(lower, policy.roundUp(size.CPU, times(requestStep, request))))
 }
 
 // ownersTrial returns the trial with the largest request that a replay may choose: the one that the owner has chosen, or the current one if
@@ -255,8 +257,7 @@ func (f *facts) chooseCPU(p *replay) trial {
 	present := p.try(a, f.lastingCPU.RequestMillis)
 	wide, narrow := ownersTrial.boundsFor(wideMargins, ownersShortSlots), ownersTrial.boundsFor(narrowMargins, ownersShortSlots)
 	least := min(max(f.lastingRuleNeed.Size.CPUMillis, f.policy.Min.CPUMillis), f.lastingCPU.RequestMillis)
-	// This is a sidecar that the autoscaler sees only in the sum of the pod.
-	if f.policy.ForSidecar && a.CPU.OwnPercent == 0 {
+	if f.isHiddenInPodSum() {
 		// The main container's replay already assumes that this sidecar gets its smallest request. Two checks are still needed. The main
 		// container may not be resized at all, so the bounds have to hold with its present request. And a smaller sum of requests means
 		// more pods, whose memory may cost more than the sidecar's CPU saves.

@@ -490,7 +490,7 @@ func TestAutoscalerIsLeftOnlyWhatItCanDo(t *testing.T) {
 		before, want recommender.CPU
 	}{
 		"idle, unknown bounds":  {0, 0, 800, cpu(8000, 0), cpu(8000, 0)},
-		"idle, and it is fixed": {2, 2, 800, cpu(8000, 0), cpu(850, 0)},
+		"idle, and it is fixed": {2, 2, 800, cpu(8000, 0), cpu(870, 0)},
 		"short at its minimum":  {2, 9, 1500, cpu(1000, 1000), cpu(1000, 1000)},
 		"short at its maximum":  {1, 2, 1500, cpu(1000, 1000), cpu(2000, 2000)},
 		"short of a limit":      {1, 9, 1500, cpu(1000, 1200), cpu(1000, 2400)},

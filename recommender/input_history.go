@@ -100,6 +100,7 @@ type History struct {
 
 	// Set by newFacts.
 	ownersCPUMillis int64 // the CPU request that a person last chose
+	movesCPULimit   bool  // the CPU limit rises and falls with the request
 	limitProtects   bool  // the memory limit covers rare peaks, so the request has to cover only recent usage
 	hasData         bool  // the service is the main container of pods with data
 	needsCalmCPU    bool  // the CPU request must stay steady, and not follow the load

@@ -98,8 +98,16 @@ func (p Peaks) Percentile(share float64) int64 {
 	return int64(sort.Search(int(highest), func(millis int) bool { return countUpTo(int64(millis)) >= wanted }))
 }
 
-// PresentCPUPeak returns the lower peak of the last two slots. It is 0 if one of them is missing, or if a replica was starting in it.
-func (h *History) PresentCPUPeak() int64 {
+// PresentCPUPeak returns the lower peak of the last two slots, by which a rule can follow a load that has just grown. It is 0 if one of them
+// is missing, or if a replica was starting in it.
+//
+// A busy loop uses all that its limit allows, and would get more every twenty minutes if this raised the limit. That is left to the floors
+// for shortages, which have a cap. So the result is 0 if the limit moves with the request. Otherwise it stays so low that it is below the
+// limit with the headroom that the caller adds.
+func (h *History) PresentCPUPeak(headroom float64) int64 {
+	if h.movesCPULimit {
+		return 0
+	}
 	var before, latest int64
 	// The slot that has just begun may not be stored yet, so the last two may be any of the last three.
 	for slot := range h.slotsOfLoad(h.Usage, h.Now.Add(-3*SlotLength)) {
@@ -107,6 +115,9 @@ func (h *History) PresentCPUPeak() int64 {
 			return 0
 		}
 		before, latest = latest, slot.cpuPeak()
+	}
+	if limit := h.Limits.CPUMillis; limit > 0 {
+		return min(before, latest, int64(atLimitFrom*float64(limit)/(1+headroom)))
 	}
 	return min(before, latest)
 }

@@ -26,7 +26,7 @@ func TestPinnedCoresStayWhole(t *testing.T) {
 		require.Equal(t, test.want, d.Target.CPUMillis, "%+v", d)
 		require.Equal(t, test.want, d.TargetLimits.CPUMillis)
 	}
-	require.EqualValues(t, 400, withCores(4000, 300).decide().Target.CPUMillis, "cores that are not pinned")
+	require.EqualValues(t, 380, withCores(4000, 300).decide().Target.CPUMillis, "cores that are not pinned")
 }
 
 func TestSideEffectsOfAChangeAreNamed(t *testing.T) {

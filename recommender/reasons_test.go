@@ -39,8 +39,8 @@ func TestWhatHoldsARescueIsTheFirstReason(t *testing.T) {
 func TestTinyServiceIsRaisedNoFurtherThanItNeeds(t *testing.T) {
 	for _, test := range []struct{ uses, want size.Size }{
 		{size.Size{CPUMillis: 1, MemoryBytes: 3 * mib}, size.Size{CPUMillis: 10, MemoryBytes: 32 * mib, Replicas: 1}}, // the policy's minimum
-		{size.Size{CPUMillis: 12, MemoryBytes: 30 * mib}, size.Size{CPUMillis: 15, MemoryBytes: 48 * mib, Replicas: 1}},
-		{size.Size{CPUMillis: 60, MemoryBytes: 70 * mib}, size.Size{CPUMillis: 100, MemoryBytes: 128 * mib, Replicas: 1}},
+		{size.Size{CPUMillis: 12, MemoryBytes: 30 * mib}, size.Size{CPUMillis: 20, MemoryBytes: 48 * mib, Replicas: 1}},
+		{size.Size{CPUMillis: 60, MemoryBytes: 70 * mib}, size.Size{CPUMillis: 70, MemoryBytes: 128 * mib, Replicas: 1}},
 	} {
 		c := newContainer(16, 0)
 		c.History = *steady(size.Size{CPUMillis: 5, MemoryBytes: 16 * mib, Replicas: 1}, test.uses.CPUMillis, test.uses.MemoryBytes)

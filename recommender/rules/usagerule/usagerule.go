@@ -87,7 +87,7 @@ func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	why := fmt.Sprintf("in the last %s, %.4g %% of its peaks were at most %s", h.DescribeWindow(r.CPUWindow), 100*r.CPUPercentile, recommender.Cores(usual))
 	// A percentile of days takes hours to notice that the load has grown. One high slot may be a burst that is over before a resize could
 	// help, so it takes two.
-	if present := h.PresentCPUPeak(); present > usual {
+	if present := h.PresentCPUPeak(headroom); present > usual {
 		usual, why = present, "in the last 20 minutes it has twice used at least "+recommender.Cores(present)
 	}
 	if usual == 0 && h.Pods.LowPriority { // Placeholder pods, which only reserve room on nodes, really use none.

@@ -49,7 +49,7 @@ func (c *Change) cpuLimit() int64 {
 // to pass all checks for a lower limit.
 func (f *facts) keepsLimit(r size.Resource) bool {
 	h := f.history
-	if r == size.Memory && h.limitProtects {
+	if r == size.Memory && h.limitProtects && f.exactPin(r) == nil { // A pin moves a limit that equals its request.
 		return !h.unlimited(r)
 	}
 	return h.hasLimitAboveRequest(r) && f.policy.Limits != LimitsRatio
@@ -247,10 +247,22 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 		limit := cmp.Or(d.pinnedLimit(r, requests.Get(r)), limits.Get(r))
 		limits.Set(r, max(limit, d.restoredLimit(r, requests.Get(r))))
 	}
-	if d.history.hasLimitAboveRequest(size.Memory) && limits.MemoryBytes != d.CurrentLimits.MemoryBytes {
-		limits.Set(size.Memory, ceilDiv(limits.MemoryBytes, 1<<20)<<20) // a ratio gives odd numbers of bytes
-	}
+	limits.Set(size.Memory, d.roundScaledLimit(size.Memory, limits.MemoryBytes))
 	return limits
+}
+
+// roundScaledLimit rounds a new memory limit above the request up to whole MiB, because a ratio gives odd numbers of bytes. A floor's
+// request has to be computed from the rounded limit too. Otherwise each rounding would change the ratio, and allow another tiny scale-down.
+func (f *facts) roundScaledLimit(r size.Resource, limit int64) int64 {
+	current := f.history.Limits.Get(r)
+	if r != size.Memory || !f.history.hasLimitAboveRequest(r) {
+		return limit
+	}
+	rounded := ceilDiv(limit, 1<<20) << 20
+	if limit <= current {
+		return min(rounded, current) // Rounding causes no raise.
+	}
+	return rounded
 }
 
 // keptLimit returns the limit for a new request, where the limit is sized apart from the request. The limit stays as it is, unless a floor
@@ -277,6 +289,8 @@ func (d *draft) keptLimit(r size.Resource, request, scaled int64) int64 {
 		return limit
 	case !d.history.hasLimitAboveRequest(r):
 		return request
+	case request < d.policy.bounds().high.Get(r): // The limit passes the policy's maximum only if it has to.
+		return min(request+d.policy.limitGap(r), d.policy.bounds().high.Get(r))
 	default:
 		return request + d.policy.limitGap(r)
 	}

@@ -158,7 +158,7 @@ func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	code := d.Adjustments[r].Cause
 	override := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == code && reason.IsOverride(code) })
 	switch {
-	case d.Recommended.Get(r) < d.Need.Get(r) && d.limitedBy[r].Code == reason.PolicyMaximum:
+	case d.Recommended.Get(r) < min(d.Need.Get(r), d.Current.Get(r)) && d.limitedBy[r].Code == reason.PolicyMaximum:
 		return d.limitedBy[r]
 	// CPU that was added for a surge of load is given back: in the first case only a part of it, and in the second all of it.
 	// Lasting.Target is the CPU without the added amount.

@@ -78,6 +78,7 @@ func claims(p *recommender.Policy, h *recommender.History, r size.Resource) []cl
 		{`the outside recommender advises`, "", "lowered", advises(-1)},
 		{`it is pinned`, "", "", len(h.Pins) > 0 && h.Pins[0].Size.Get(r) > 0},
 		{`a pin or the policy's hours have ended`, "", "", hadOverride},
+		{`it was raised for the release bad, which has been rolled back`, "memory CPU", "", len(h.Releases) > 0},
 		{`the policy has a minimum for these hours`, "", "raised", len(p.MinHours) > 0 && p.MinHours[0].Size.Get(r) > has},
 		{`(the policy gives|its team asks for) at least`, "", "raised", p.Min.Get(r) > has},
 		{`the policy allows at most`, "", "lowered", largest(p).Get(r) < has},
@@ -105,6 +106,9 @@ func TestSentenceNamesACauseOfThatResourceInThatDirection(t *testing.T) {
 			parts := changeSentence.FindStringSubmatch(text)
 			require.NotNil(t, parts, "%q for %+v", text, d)
 			verb, resource, cause := strings.ToLower(parts[1]), parts[2], parts[4]
+			for _, running := range h.Releases { // The claims are the same for a service and for one of its releases.
+				cause = strings.Replace(cause, "its release "+running.Releases[0].Name, "it", 1)
+			}
 
 			rises := change.To.Request > change.From.Request
 			if parts[3] == " limit" {
@@ -131,7 +135,11 @@ func TestSummaryNamesWhatHoldsAChangeBack(t *testing.T) {
 		summary := sentence.Summarize(r)
 
 		require.Regexp(t, `^[^a-z ].*[^ ,]\.$`, summary.GetSentence())
-		if d.Recommended != d.Current {
+		due := d.Recommended
+		if d.Verdicts[size.CPU].Obstacle.Code == reason.Autoscaled { // Nobody has to act on more load, because the HPA adds replicas.
+			due.CPUMillis = min(due.CPUMillis, d.Current.CPUMillis)
+		}
+		if due != d.Current {
 			require.NotEqual(t, sentence.Sized, summary.GetState(), "%v for %+v", summary, d)
 		}
 		if summary.GetState() == sentence.Resizing {

@@ -17,8 +17,13 @@ func allSizes() sizeRange {
 	return sizeRange{high: size.Size{CPUMillis: size.MaxCPUMillis, MemoryBytes: size.MaxMemoryBytes, Replicas: size.MaxReplicas}}
 }
 
-func (s *sizeRange) contains(r size.Resource, amount int64) bool {
+func (s sizeRange) contains(r size.Resource, amount int64) bool {
 	return s.low.Get(r) <= amount && amount <= s.high.Get(r)
+}
+
+// includes reports whether the CPU and the memory of a size are within the range.
+func (s sizeRange) includes(pair size.Size) bool {
+	return s.contains(size.CPU, pair.CPUMillis) && s.contains(size.Memory, pair.MemoryBytes)
 }
 
 // bounds returns the sizes that the policy allows.
@@ -70,9 +75,8 @@ func (p *Policy) fit(need, current size.Size, within sizeRange) size.Size {
 	if p.MemoryPerCore > 0 && len(p.Catalogue) == 0 {
 		pair, ok = p.fitRatio(need, within)
 	}
-	isCurrentInRange := within.contains(size.CPU, current.CPUMillis) && within.contains(size.Memory, current.MemoryBytes)
 	isNeedlessRaise := covers(current, need) && covers(pair, current)
-	if !ok || (isCurrentInRange && isNeedlessRaise) {
+	if !ok || (within.includes(current) && isNeedlessRaise) {
 		pair = current
 	}
 	fitted.CPUMillis, fitted.MemoryBytes = pair.CPUMillis, pair.MemoryBytes
@@ -108,7 +112,7 @@ func fitStep(need, current, step, low, high int64) int64 {
 func (p *Policy) fitCatalogue(need size.Size, within sizeRange) (best size.Size, ok bool) {
 	var bestCPU, bestMemory int64
 	for _, entry := range p.Catalogue {
-		if !within.contains(size.CPU, entry.CPUMillis) || !within.contains(size.Memory, entry.MemoryBytes) {
+		if !within.includes(entry) {
 			continue
 		}
 		cpu, memory := min(entry.CPUMillis, need.CPUMillis), min(entry.MemoryBytes, need.MemoryBytes)

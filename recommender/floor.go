@@ -83,6 +83,12 @@ func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
 	for _, find := range funcs {
 		floors = append(floors, find(f)...)
 	}
+	// The rule does not size CPU, and only takes back what an override has added. Floors may stop that, but are no reason for more.
+	for i, floor := range floors {
+		if f.revertsUnsized[size.CPU] && floor.Resource == size.CPU && !reason.IsOverride(floor.Cause.Code) {
+			floors[i] = f.withoutRaise(floor)
+		}
+	}
 	return slices.DeleteFunc(f.withoutOverruled(floors), func(floor Floor) bool { return floor.Amount <= 0 && !floor.isAlwaysReported })
 }
 
@@ -115,6 +121,16 @@ func (f *facts) asksForMore(floor *Floor) bool {
 	return floor.Amount > f.history.Current.Get(floor.Resource)
 }
 
+// withoutRaise returns a floor that prevents the same scale-downs, but asks for no more than the service has.
+func (f *facts) withoutRaise(floor Floor) Floor {
+	current := f.history.Current.Get(floor.Resource)
+	if floor.Limit {
+		current = f.history.capacity(floor.Resource)
+	}
+	floor.Amount, floor.Urgent, floor.Temporary = min(floor.Amount, current), false, false
+	return floor
+}
+
 // resolve cuts a floor to its cap, and finds the request that satisfies it.
 //
 // A floor for a limit needs a request too. Some agents (the programs that apply sizes) set only requests, and scale the limit in
@@ -135,7 +151,7 @@ func (f *facts) resolve(floor Floor) Floor {
 		floor.request = floor.Amount
 	case !f.keepsLimit(r):
 		// The limit moves with the request.
-		floor.request = f.requestFor(r, floor.Amount)
+		floor.request = f.requestFor(r, f.roundScaledLimit(r, floor.Amount))
 	case !f.asksForMore(&floor): // The limit satisfies it, whatever the request.
 	case floor.Temporary: // A temporary limit can rise without its request.
 		floor.request = h.Current.Get(r)

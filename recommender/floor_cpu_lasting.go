@@ -249,8 +249,18 @@ func (f *facts) withoutForbiddenTemporaryCPU(floors []Floor) (*facts, []Floor) {
 	}
 	returning := *f
 	returning.ruleNeed.Size.CPUMillis = f.lastingCPU.RequestMillis
-	floors = slices.DeleteFunc(floors, func(floor Floor) bool { return floor.Resource == size.CPU && floor.Cause.Code != reason.LastingCPU })
-	return &returning, floors
+	kept := floors[:0]
+	for _, floor := range floors {
+		switch {
+		case floor.Resource != size.CPU, floor.Cause.Code == reason.LastingCPU:
+		case reason.IsOverride(floor.Cause.Code): // A pin or a minimum keeps nothing in these modes, but people have to see that it is there.
+			floor.Amount = min(floor.Amount, f.lastingCPU.RequestMillis)
+		default:
+			continue
+		}
+		kept = append(kept, floor)
+	}
+	return &returning, kept
 }
 
 // returnsTemporaryCPU reports whether the recommended change of CPU does no more than give temporary CPU back.

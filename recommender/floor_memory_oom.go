@@ -177,7 +177,8 @@ func (f *facts) isNearLimit() bool {
 	return nearly(f.history.lastNearLimit().MemoryBytes, capacity) && f.memoryBudget().capWithoutKill() > capacity
 }
 
-// reportOOMCap adds a reason to the decision if the service still runs out of memory although its raises have reached their cap.
+// reportOOMCap adds a reason to the decision if the service has run out of memory, and the cap on its raises allows no further raise, or
+// only a part of one.
 func reportOOMCap(d *draft) {
 	h := d.history
 	if !h.Limits.Known || len(h.Signals) == 0 {
@@ -188,12 +189,18 @@ func reportOOMCap(d *draft) {
 	if h.runsSeveralReleases() {
 		capacity = max(capacity, budget.killedAt)
 	}
-	if capacity >= d.reachableCapacity(budget.seriesCap()) && times(clearance, budget.killedAt) > capacity {
-		d.limited = slices.Insert(d.limited, 0, Reason{reason.OOMCap, fmt.Sprintf(
-			"it ran out of memory at %s after raises from %s, and gets no more: look for a leak, or set a larger size yourself",
-			Amount(size.Memory, budget.killedAt), Amount(size.Memory, budget.base))})
-		d.limitedBy[size.Memory] = Finding{Reason: d.limited[0]}
+	most := max(capacity, d.reachableCapacity(budget.seriesCap()))
+	if most >= times(clearance, budget.killedAt) {
+		return
 	}
+	outcome := "no more"
+	if most > capacity {
+		outcome += " than " + Amount(size.Memory, most)
+	}
+	d.limited = slices.Insert(d.limited, 0, Reason{reason.OOMCap, fmt.Sprintf(
+		"it ran out of memory at %s after raises from %s, and gets %s: look for a leak, or set a larger size yourself",
+		Amount(size.Memory, budget.killedAt), Amount(size.Memory, budget.base), outcome)})
+	d.limitedBy[size.Memory] = Finding{Reason: d.limited[0]}
 }
 
 // reportChangeNotApplied adds a reason to the decision if a replica ran out of memory with less than the service's size, which means that a

@@ -49,9 +49,9 @@ func TestOrderOfFloorsChangesNothing(t *testing.T) {
 	})
 }
 
-// isTradedFor reports whether a decision picks a size of the catalogue that has more of a resource, and less of the other one.
+// isTradedFor reports whether a decision picks a size of a coupled policy that has more of a resource, and less of the other one.
 func isTradedFor(p *recommender.Policy, d recommender.Decision, r size.Resource) bool {
-	if len(p.Catalogue) == 0 || d.Target.Get(r) <= d.Current.Get(r) {
+	if !isCoupled(p) || d.Target.Get(r) <= d.Current.Get(r) {
 		return false
 	}
 	return d.Target.CPUMillis < d.Current.CPUMillis || d.Target.MemoryBytes < d.Current.MemoryBytes
@@ -64,15 +64,25 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 		if isCoupled { // What holds one resource back then also holds the other, or gives it more than is recommended.
 			p.MaxChange, p.Modes, p.CoolDown, p.LowerHours = recommender.Directions[float64]{}, recommender.Modes{}, recommender.Directions[time.Duration]{}, nil
 		}
+		// Clocks differ, so a signal in the two minutes after a raise is taken for its cause, and tells who has made it.
+		if earliest := h.Changes[len(h.Changes)-1].Time.Add(2 * time.Minute); h.Now.Before(earliest) {
+			h.Now = earliest
+		}
 		before := recommender.Decide(p, h)
 		requireNoLess := func(sign string, h *recommender.History, short size.Resource) {
 			after := recommender.Decide(p, h)
 			for _, r := range size.Resources {
+				if mustReturnTemporaryCPU(after, r) { // The sign may be the first to show that there is a limit, and so temporary CPU.
+					continue
+				}
 				if r != short && isCoupled { // A coupled size may trade one resource for the other.
 					continue
 				}
 				if isTradedFor(p, before, r) { // A sign that holds the other resource ends the trade, and with it the surplus.
 					needed := min(before.Target.Get(r), max(before.Current.Get(r), before.Need.Get(r)))
+					if reverts(before) { // The amount of a revert is no need.
+						needed = before.Current.Get(r)
+					}
 					require.GreaterOrEqual(t, after.Target.Get(r), needed, "%s: %+v\n%+v", sign, before, after)
 					continue
 				}
@@ -127,6 +137,15 @@ func TestFailedProbeEndsAtTheSizeBeforeWithAllItsReasons(t *testing.T) {
 	require.Subset(t, reasonCodes(c.decide()), []string{"SCALE_DOWN_FAILED", "THRASHED", "PAGE_CACHE"})
 }
 
+// setsLimitAlone reports whether a floor leaves the request to another one, which may be lower. A temporary floor does, and so does one
+// that is not urgent, for the limit above a memory request that follows the usage.
+func setsLimitAlone(d recommender.Decision, floor, other recommender.Floor) bool {
+	if floor.Resource == size.Memory && floor.Limit && d.ManifestMemoryBytes > 0 {
+		return other.Urgent && !floor.Urgent
+	}
+	return floor.Temporary && !other.Temporary
+}
+
 func TestListedFloorsAreTrueOfTheAnswer(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
@@ -148,8 +167,7 @@ func TestListedFloorsAreTrueOfTheAnswer(t *testing.T) {
 				isRecentLoad := !floor.Temporary && (floor.Cause.Code == "CPU_USED" || floor.Cause.Code == "CPU_THROTTLED")
 				require.True(t, floor.End.IsZero() || isRecentLoad || !d.Expires.IsZero() && !d.Expires.After(floor.End), "%+v", d)
 			}
-			// A temporary floor may set a limit alone, while a lower one sets the request.
-			if first := deciding(d, r); first.Decides && first.Limit == floor.Limit && (first.Temporary || !floor.Temporary) {
+			if first := deciding(d, r); first.Decides && first.Limit == floor.Limit && !setsLimitAlone(d, floor, first) {
 				require.LessOrEqual(t, floor.Amount, first.Amount, "%+v", d)
 			}
 		}

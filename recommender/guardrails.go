@@ -61,6 +61,7 @@ func (g guardrail) check(d *draft, r size.Resource) (why Reason, end time.Time) 
 // applyGuardrails sets the target to the part of the recommended change that the guardrails and Policy.MaxChange allow.
 func (d *draft) applyGuardrails(guardrails []guardrail) {
 	target := d.Recommended
+	var objections [3]int // by resource
 	for _, r := range size.Resources {
 		for _, guardrail := range guardrails {
 			if !d.changes(r) || guardrail.exempts(d, r) {
@@ -73,6 +74,7 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 					target.Set(held, d.Current.Get(held))
 					d.holdBack(held, why, end)
 					d.heldBy[held] = cmp.Or(d.heldBy[held], why)
+					objections[held]++
 					// An autoscaler compares usage with the request, and ignores the limit. So a hold for the autoscaler must not keep a
 					// throttled service from getting a higher limit.
 					leavesLimit := why.Code == reason.Autoscaled && d.temporaryLimit > d.CurrentLimits.CPUMillis
@@ -80,6 +82,9 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 				}
 			}
 		}
+	}
+	if objections[size.CPU] == 1 && d.heldBy[size.CPU].Code == reason.Autoscaled {
+		target = d.withRaiseThatSuitsAutoscaler(target)
 	}
 	// If only one of CPU and memory is held, a scale-down of the other may break the policy's range of memory per core, and is held too.
 	target = d.holdForMemoryPerCore(target)
@@ -305,8 +310,11 @@ func (d *draft) limitToMaxChange(target size.Size) size.Size {
 		return target
 	}
 	// If the policy couples CPU and memory, no allowed size may lie between the current one and the goal. Then take the next size that
-	// covers the goal, or else make the whole change.
-	for _, within := range []sizeRange{near, d.policy.bounds()} {
+	// covers the goal, or else make the whole change. That size may have no more of a resource than either end of the change: a service
+	// with 2 cores and 2Gi must not get 6Gi on its way to 500m and 2Gi.
+	onTheWay := d.policy.bounds()
+	onTheWay.high = larger(d.Current, target)
+	for _, within := range []sizeRange{near, onTheWay} {
 		part := d.policy.fit(goal, d.Current, within)
 		part.Replicas = goal.Replicas
 		if part.CPUMillis != d.Current.CPUMillis || part.MemoryBytes != d.Current.MemoryBytes {

@@ -263,6 +263,29 @@ func (d *draft) suitsAutoscaler(r size.Resource) bool {
 	}) != nil
 }
 
+// withRaiseThatSuitsAutoscaler takes a target whose CPU is held for the autoscaler, and adds the part of the raise that is allowed: lasting
+// CPU up to the owner's request. Otherwise a service that is due for such a raise would lose it by needing even more.
+func (d *draft) withRaiseThatSuitsAutoscaler(target size.Size) size.Size {
+	need := d.Need
+	need.CPUMillis = d.lastingRuleNeed.Size.CPUMillis
+	if floor := d.highestFloor(size.CPU, func(f *Floor) bool { return !f.Temporary }); floor != nil {
+		need.CPUMillis = max(need.CPUMillis, floor.request)
+	}
+	if !d.raises(size.CPU) || need.CPUMillis <= d.Current.CPUMillis {
+		return target
+	}
+	allowed := d.policy.bounds()
+	allowed.high.CPUMillis = min(d.Recommended.CPUMillis, d.ownersCPU().RequestMillis)
+	part := d.policy.fit(need, d.Current, allowed)
+	if part.CPUMillis <= d.Current.CPUMillis || !allowed.contains(size.CPU, part.CPUMillis) {
+		return target
+	}
+	for _, r := range d.policy.movingWith(size.CPU) {
+		target.Set(r, part.Get(r))
+	}
+	return target
+}
+
 // atMaximumGrace is how long a service has to be at its autoscaler's maximum before it needs a person's attention.
 const atMaximumGrace = 30 * time.Minute
 

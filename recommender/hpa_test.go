@@ -524,3 +524,17 @@ func BenchmarkDecideUnderAnAutoscaler(b *testing.B) {
 		})
 	}
 }
+
+func TestStarvingDoesNotWithdrawARaiseBackToTheOwnersRequest(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		p := newLoadedPod(t, "balanced", 500, 0)
+		p.Changes = append([]recommender.Change{{Time: noon.Add(-20 * day), Size: p.Current, Limits: p.Limits}}, p.Changes...)
+		p.Changes[0].Size.CPUMillis, p.Pods.SlowCPUResize = 900, restarts
+		p.Autoscaler = recommender.Autoscaler{Name: "web", ByCPU: true}
+		require.EqualValues(t, 870, p.decide().Target.CPUMillis)
+
+		p.signalCPU(recommender.IncidentStarved, 500)
+
+		require.InDelta(t, 885, p.decide().Target.CPUMillis, 15, "restarts: %t", restarts)
+	}
+}

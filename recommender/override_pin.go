@@ -124,7 +124,8 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 	var raised int64 // the amount of the latest raise that has to stay, lowered by any scale-down after it
 	// The loop below goes through the changes since the pin began, without the CPU that was added temporarily for a surge of load.
 	rounded := f.policy.roundUp(r, amount)
-	// A rescue counts only if it came after the service had got down to the pinned amount.
+	// A rescue that was under way when the pin began does not count. So it has to come after the service had got down to the pinned amount,
+	// or, if a floor has kept the service above that, well after the start.
 	hasReachedPin := h.changeAt(pin.Start).Size.Get(r) <= rounded
 	for step := range changesOf(h.lastingChanges(), r) {
 		change := step.resize()
@@ -134,6 +135,8 @@ func (f *facts) pinnedAmount(r size.Resource) int64 {
 		case change.to < change.from:
 			raised = min(raised, change.to)
 		case step.author() == AuthorPerson, hasReachedPin && h.mayBeRescue(step, pin):
+			raised = change.to
+		case reason.IsOutOfMemory(step.cause()) && change.time.Sub(pin.Start) > rolloutTime:
 			raised = change.to
 		}
 		hasReachedPin = hasReachedPin || change.to <= rounded
@@ -288,13 +291,8 @@ func (f *facts) pinnedCapacity(pin *Pin, r size.Resource) int64 {
 // limitObjectingFloor adapts a floor that objects to a pin which is not forced. Such a pin may have been large enough when it was made. The
 // returned floor keeps the service from falling to the pin, but raises nothing, since the person has not asked for more.
 func (f *facts) limitObjectingFloor(floor Floor) Floor {
-	h, r := f.history, floor.Resource
-	current := h.Current.Get(r)
-	if floor.Limit {
-		current = h.capacity(r)
-	}
-	floor.Amount, floor.Urgent, floor.Temporary = min(floor.Amount, current), false, false
-	if h.Current.Get(r) > f.pinnedAmount(r) {
+	floor = f.withoutRaise(floor)
+	if r := floor.Resource; f.history.Current.Get(r) > f.pinnedAmount(r) {
 		floor.Cause.Message += ", which only a pin with --force overrules"
 	}
 	return floor
@@ -305,7 +303,16 @@ func (f *facts) limitObjectingFloor(floor Floor) Floor {
 // The purpose is that a pin of 1100Mi is not rounded up to the policy's next step. Policy.fit rounds every amount except the one that it is
 // given as the current size, so the caller passes the result as that size. If a floor keeps a resource above its pin, the amount in s
 // stays, because that amount must not be rounded either.
+//
+// A policy that couples CPU and memory rounds every pin. A revert is the exception, because it goes back to a pair that the service has had.
+// The next size of a catalogue could be several times as large.
 func (d *draft) withPinnedAmounts(s size.Size) size.Size {
+	if r := slices.IndexFunc([]size.Resource{size.CPU, size.Memory}, d.isReverting); r >= 0 && d.policy.coupled() {
+		before := d.overridePeriods[r].sizeBefore(d.history)
+		if covers(before, d.Need) && d.policy.bounds().includes(before) {
+			s.CPUMillis, s.MemoryBytes = before.CPUMillis, before.MemoryBytes
+		}
+	}
 	for _, r := range size.Resources {
 		needsWholeCores := r == size.CPU && d.history.Pods.PinnedCores
 		needsRounding := d.policy.coupled() || needsWholeCores

@@ -414,7 +414,8 @@ func TestPinnedResourceGetsItsAmountOrAReason(t *testing.T) {
 		require.Contains(t, reasonCodes(d), "PINNED")
 		amount, gets := pin.Size.Get(r), d.Target.Get(r)
 		isBounded := len(p.Catalogue) > 0 || p.MemoryPerCore > 0 || amount < p.Min.Get(r) || p.Max.Get(r) > 0 && amount > p.Max.Get(r)
-		if gets == amount || pin.AtLeast && gets > amount || isBounded || h.Pods.PinnedCores {
+		isMet := gets == amount || (pin.AtLeast && gets > amount)
+		if isMet || isBounded || mustReturnTemporaryCPU(d, r) {
 			return
 		}
 		require.Regexp(t, "OFF|OBSERVE_ONLY|UP_ONLY|AUTOSCALED|NEEDS_RESTART|UNLIKELY|POLICY_MAXIMUM|MIN_HOURS|MEMORY_NEEDED", reasonCodes(d), "%s gets %d", r, gets)

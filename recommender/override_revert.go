@@ -71,7 +71,7 @@ func (f *facts) findOverridePeriods() {
 		var ended []*overridePeriod
 		for step := range changesOf(h.lastingChanges(), r) {
 			switch {
-			case open == nil && step.author() == AuthorOverride && step.cause() != reason.RolledBack: // A rollback only ends a period.
+			case open == nil && step.author() == AuthorOverride && !reason.IsRevert(step.cause()): // A revert only ends a period.
 				open = &overridePeriod{resource: r, before: step.from, first: step.index, after: len(h.Changes), begin: step.change.Time, end: h.Now}
 				open.abandoned = h.rollbacks.abandonedRaise(step)
 			case open == nil: // an ordinary change outside any period
@@ -158,6 +158,11 @@ func (f *facts) hasUsedExtra(period *overridePeriod) bool {
 		enough := period.before.Request * h.capacity(size.CPU)
 		return slices.ContainsFunc(slots, func(s Slot) bool { return s.CPUTotalMillis > enough })
 	}
+}
+
+// sizeBefore returns the whole size that the service had when the period began.
+func (period *overridePeriod) sizeBefore(h *History) size.Size {
+	return h.lastingChanges()[period.first-1].Size
 }
 
 // slotsOf returns the usage during the period.
@@ -265,23 +270,12 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 	}
 	without := f.historyWithout(original, ended)
 	without.Pins = nil
-	decision := decide(without)
-	wanted := decision.Target
+	wanted := decide(without)
 	var goesBack [3]bool
 	for _, period := range ended {
-		r, current := period.resource, f.history.Current.Get(period.resource)
-		wouldHaveGrown := current > period.before.Request && wanted.Get(r) > period.before.Request
-		// An ordinary change would leave the limit that a rolled-back release has driven up. So if only the request would have grown, the
-		// revert is made anyway, and the request grows afterwards.
-		if limit := period.before.Limit; period.abandoned != nil && limit > 0 && decision.TargetLimits.MemoryBytes == limit {
-			wouldHaveGrown = false
-		}
-		wouldHaveShrunk := current < period.before.Request && wanted.Get(r) < period.before.Request
 		// If the service would have moved in the direction of the override anyway, there is no revert. An ordinary change then goes
 		// straight to the size that it needs.
-		if !wouldHaveGrown && !wouldHaveShrunk {
-			goesBack[r] = true
-		}
+		goesBack[period.resource] = !period.wasDueAnyway(f.history, &wanted)
 	}
 	keepsOverride := func(r size.Resource) bool { return f.overridePeriods[r] != nil && !goesBack[r] }
 	for _, period := range ended {
@@ -298,11 +292,32 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 	}
 }
 
+// wasDueAnyway reports whether a service would have moved in the direction of its current size without the period. The decision is the one
+// that it would get if the period had not happened.
+func (period *overridePeriod) wasDueAnyway(h *History, without *Decision) bool {
+	r, before := period.resource, period.before
+	if current := h.Current.Get(r); current <= before.Request {
+		return current < before.Request && without.Target.Get(r) < before.Request
+	}
+	// An ordinary change would leave the limit that a rolled-back release has driven up. So if only the request would have grown, the
+	// revert is made anyway, and the request grows afterwards.
+	isDrivenUp := period.abandoned != nil && h.Limits.MemoryBytes > before.Limit
+	if isDrivenUp && without.TargetLimits.MemoryBytes == before.Limit {
+		return false
+	}
+	// A raise counts even if it only waits, as for a cool-down. The revert would take away what the service is about to get.
+	isWaiting := without.Recommended.Get(r) > before.Request && !without.Withheld[r]
+	return isWaiting || without.Target.Get(r) > before.Request
+}
+
 // isOver reports whether no override asks for the amount of a period any more, so that a revert is due.
 func (f *facts) isOver(period *overridePeriod) bool {
 	r, current := period.resource, f.history.Current.Get(period.resource)
 	if f.exactPin(r) != nil || !f.mayOverride(r) {
 		return false
+	}
+	if period.abandoned != nil && period.hasTakenAway(f.history) {
+		return false // New pods have started with less than the service had before the rolled-back release, so no raise is left to undo.
 	}
 	if r == size.CPU && f.followsLoad(r) && !f.hasTeamMinimumEnded(r) {
 		return false // A request that follows the load has no fixed earlier amount to return to.
@@ -310,8 +325,9 @@ func (f *facts) isOver(period *overridePeriod) bool {
 	if current > period.before.Request && f.policy.roundUp(r, f.overrideAmount(r)) >= current {
 		return false // Another pin or minimum still asks for the current amount.
 	}
-	if f.policy.coupled() && f.policy.roundUp(r, period.before.Request) == current {
-		return false // None of the policy's sizes is nearer to the earlier amount.
+	hasNoNearerSize := f.policy.coupled() && f.policy.roundUp(r, period.before.Request) == current
+	if hasNoNearerSize && !f.policy.bounds().includes(period.sizeBefore(f.history)) {
+		return false // The policy allows neither the earlier size, nor one that is nearer to it.
 	}
 	// If the team's minimum is above both amounts, the next change is a raise for that minimum, and not a revert.
 	return f.policy.teamsMin(r) <= max(current, period.before.Request)

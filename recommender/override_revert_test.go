@@ -92,37 +92,51 @@ func TestKillAfterARevertIsNoFailedScaleDown(t *testing.T) {
 	require.Equal(t, 4928*mib, c.follow().Target.MemoryBytes)
 }
 
+// drawServiceAtRest draws a service that has no reason to change for hours. Its past is that of any service, but without overrides and
+// temporary CPU. It has then had a steady load for longer than the usage counts, and has followed its targets.
+func drawServiceAtRest(t *rapid.T) *container {
+	p, h := drawService(t)
+	p.MinHours, p.Modes, p.Max, p.Central = nil, recommender.Modes{}, size.Size{}, nil
+	p.Rule = rules[rapid.SampledFrom([]string{"usage", "balanced", "two_window", "threshold"}).Draw(t, "rule that does not follow the load")]
+	p.MaxChange, p.CoolDown, p.LowerHours = recommender.Directions[float64]{}, recommender.Directions[time.Duration]{}, nil
+	h.Pins, h.Releases, h.Autoscaler = nil, nil, recommender.Autoscaler{} // A rollback is an override that ends, too.
+	for i := range h.Changes {
+		c := &h.Changes[i]
+		c.CPUCause, c.MemoryCause, c.ReplicasCause, c.LastingCPU = "", "", "", recommender.CPU{}
+	}
+	c := &container{History: *h, policy: *p}
+	last := c.Usage[len(c.Usage)-1]
+	load := recommender.Slot{
+		CPUMillis: c.Current.CPUMillis / rapid.Int64Range(2, 4).Draw(t, "CPU by usage"), ThrottlingKnown: last.ThrottlingKnown,
+		MemoryBytes: c.Current.MemoryBytes / rapid.Int64Range(2, 4).Draw(t, "memory by usage"), CacheKnown: last.CacheKnown,
+		CPUReplicas: int32(c.Current.Replicas), MemoryReplicas: int32(c.Current.Replicas), Start: last.Start,
+	}
+	load.CPUTotalMillis = load.CPUMillis
+	c.Usage = []recommender.Slot{load}
+	c.idle(9 * day)
+	c.followUntilAtRest()
+	return c
+}
+
+// followUntilAtRest applies the targets, one in each hour, until there is none left.
+func (c *container) followUntilAtRest() {
+	for range 8 {
+		if d := c.follow(); !d.Changes() {
+			return
+		}
+		c.idle(time.Hour)
+	}
+}
+
 func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		p, h := drawService(t)
-		p.MinHours, p.Modes, p.Max = nil, recommender.Modes{}, size.Size{}
-		h.Pins, h.Releases, h.Autoscaler = nil, nil, recommender.Autoscaler{} // A rollback is an override that ends, too.
-		if slices.ContainsFunc(recommender.Authors(p, h), func(authors [3]recommender.Author) bool {
-			return slices.Contains(authors[:], recommender.AuthorOverride)
-		}) {
-			t.Skip("an earlier override may still be under way")
+		without := drawServiceAtRest(t)
+		r := size.Replicas
+		if !without.policy.Traits().SizesReplicas { // Such a rule answers a larger request with fewer replicas.
+			r = rapid.SampledFrom(size.Resources[:]).Draw(t, "resource")
 		}
-		followTargets := func(c *container) {
-			for range 4 {
-				c.follow()
-			}
-		}
-		without := &container{History: *h, policy: *p}
-		followTargets(without)
-		if slices.ContainsFunc(without.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} }) {
-			t.Skip("temporary CPU counts as a use of the extra")
-		}
-		if d := without.decide(); d.Changes() || p.Traits().FollowsLoad {
-			t.Skip("it has no size to come back to")
-		}
-		if isCoupled(p) && !slices.Contains(pairs(p), size.Size{CPUMillis: without.Current.CPUMillis, MemoryBytes: without.Current.MemoryBytes}) {
-			t.Skip("the policy does not have its size")
-		}
-		without.idle(time.Hour)
-		with := &container{History: without.History, policy: *p}
+		with := &container{History: without.History, policy: without.policy}
 		with.Changes, with.Usage = slices.Clone(with.Changes), slices.Clone(with.Usage)
-
-		r := rapid.SampledFrom(size.Resources[:]).Draw(t, "resource")
 		var amounts size.Size
 		amounts.Set(r, without.Current.Get(r)*rapid.Int64Range(2, 4).Draw(t, "factor"))
 		if rapid.Bool().Draw(t, "pin") {
@@ -133,30 +147,16 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 			hours.To = hours.From + time.Hour
 			with.policy.MinHours = []recommender.Minimum{{Hours: hours, Size: amounts}}
 		}
-		if without.isDue() || !isCalm(without) {
-			t.Skip("it would change or use the extra anyway")
-		}
-		if max(without.decide().Need.Get(r), p.Min.Get(r)) > without.Current.Get(r) {
-			t.Skip("it needs the extra, and only a guardrail delays its raise")
-		}
+
 		with.follow()
 		for _, c := range []*container{with, without} {
-			c.idle(noon.Add(4 * time.Hour).Sub(c.Now))
+			c.idle(3 * time.Hour)
+			c.followUntilAtRest()
 		}
-		if without.isDue() {
-			t.Skip("a change has become due")
-		}
-		followTargets(with)
+
 		require.Equal(t, without.Current, with.Current, "%+v", with.decide())
 		require.Equal(t, without.Limits, with.Limits, "%v", with.Changes)
 	})
-}
-
-// isCalm reports whether the usage that idle repeats stays within the size.
-func isCalm(c *container) bool {
-	last := c.Usage[len(c.Usage)-1]
-	fitsCPU := last.CPUMillis <= c.Current.CPUMillis && last.CPUTotalMillis <= c.Current.CPUMillis*c.Current.Replicas && last.ThrottledSeconds == 0
-	return fitsCPU && last.MemoryBytes <= c.Current.MemoryBytes && c.decide().Lasting == recommender.LastingCPU{}
 }
 
 func TestNoScaleDownIsMadeThatAnOverrideWouldSoonUndo(t *testing.T) {

@@ -69,7 +69,8 @@ func Condense(changes []Change) []Change {
 // cpuChangesToKeep marks the changes of CPU that are kept. A change is kept in any of these cases:
 //
 //  1. The request or the limit does not fall frequently after it (markInfrequentChanges).
-//  2. It was made for something other than the load, or it is the first change with a cause (isNotable).
+//  2. It was made for something other than the load, it is the first change with a cause, or Tidemark's latest
+//     series of changes begins with it (isNotable).
 //  3. The owner's size comes from it (shapesFinalOwnersSize), or it sets a new highest limit (setsHighestLimit).
 //  4. It follows a kept raise, up to and including the next fall (followsKeptRaise).
 //
@@ -84,11 +85,14 @@ func cpuChangesToKeep(changes []Change) []bool {
 	authored := slices.Clone(changes) // a copy, because changesWithStoredAuthors writes into each change who has made it
 	ownersCPU, highestLimit, hasCauses := lasting[0].cpu(), lasting[0].Limits.CPUMillis, false
 	// Another tool may resize a service all day, and each of its raises counts as a person's. Only the last one is the owner's size.
-	byIndex, lastByPerson := map[int]resourceChange{}, 0
+	byIndex, lastByPerson, lastByOthers := map[int]resourceChange{}, 0, 0
 	for rc := range changesWithStoredAuthors(authored, size.CPU) {
 		byIndex[rc.index] = rc
 		if rc.author() == AuthorPerson {
 			lastByPerson = rc.index
+		}
+		if rc.author() == AuthorPerson || rc.author() == AuthorUnknown {
+			lastByOthers = rc.index
 		}
 	}
 	previous, keepUntilFall := 0, true // previous is the index of the last change of CPU.
@@ -103,7 +107,9 @@ func cpuChangesToKeep(changes []Change) []bool {
 			ownersCPUAfter = nextOwnersCPU(ownersCPU, rc)
 		}
 		isFirstCause := change.CPUCause != "" && !hasCauses // From then on, a raise without a cause counts as a person's.
-		isNotable := change.hasCauseBeyondLoad() || isFirstCause
+		// Tidemark's latest series of changes starts from the size in the manifest, and a later return to that size is nobody's choice.
+		leavesManifest := i == lastByOthers || previous == lastByOthers
+		isNotable := change.hasCauseBeyondLoad() || isFirstCause || leavesManifest
 		setsOwnersSize := i == lastByPerson || ownersCPUAfter != ownersCPU
 		shapesFinalOwnersSize := setsOwnersSize && i >= lastByPerson // A person's last change replaces all earlier owner's sizes.
 		setsHighestLimit := cpu.LimitMillis > highestLimit

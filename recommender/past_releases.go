@@ -232,7 +232,13 @@ func (b *rollbacks) abandonedRaise(rc resourceChange) *release {
 	if rc.author() == AuthorPerson || rc.author() == AuthorTemplate || reason.IsOverride(rc.cause()) {
 		return nil
 	}
-	return b.abandonedAt(rc.change.Time, rc.from.Capacity())
+	blamed := b.abandonedAt(rc.change.Time, rc.from.Capacity())
+	// A period lasts a little beyond the rollback, for the kills of terminating pods. Any other raise in that time is not for that release.
+	isOrdinary := rc.cause() != "" && !reason.IsOutOfMemory(rc.cause())
+	if blamed != nil && isOrdinary && !rc.change.Time.Before(blamed.rolledBack) {
+		return nil
+	}
+	return blamed
 }
 
 // WithoutRollbacks returns the history as decisions see it: without the OOM kills, other shortages and peaks of releases that have been

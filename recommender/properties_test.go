@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/tidemark-project/tidemark/recommender"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -34,16 +35,35 @@ func TestServicesAreDrawnWithEveryKindOfFloor(t *testing.T) {
 // capacityIn returns the memory limit, or else the request.
 func capacityIn(s size.Size, limits size.Limits) int64 { return max(s.MemoryBytes, limits.MemoryBytes) }
 
-// followsOverride reports whether the target changes a resource for a pin, or takes back what a pin or a minimum has added.
-// A person has asked for that.
+// followsOverride reports whether the recommended change of a resource is for a pin or a minimum, or takes back what one of those or a
+// rolled-back release has added. Such an amount is a person's or an earlier one, so it is neither checked against the data nor rounded.
 func followsOverride(d recommender.Decision, r size.Resource) bool {
-	return d.Adjustment(r).Cause == "PINNED" || d.Adjustment(r).Cause == "PLAN_ENDED"
+	return reason.IsOverride(d.Adjustments[r].Cause)
 }
 
-// requireNotLowered checks that a target takes nothing away, apart from what an override asks for.
+// reverts reports whether a decision takes any resource back to its amount from before an override or a rolled-back release.
+func reverts(d recommender.Decision) bool {
+	return slices.ContainsFunc(d.Adjustments[:], func(a recommender.Adjustment) bool { return reason.IsRevert(a.Cause) })
+}
+
+func isSamePair(a, b size.Size) bool {
+	return a.CPUMillis == b.CPUMillis && a.MemoryBytes == b.MemoryBytes
+}
+
+// mustReturnTemporaryCPU reports whether a service gives temporary CPU back because its mode allows no change of CPU any more.
+func mustReturnTemporaryCPU(d recommender.Decision, r size.Resource) bool {
+	isForbidden := d.Modes.CPU == recommender.ModeOff || d.Modes.CPU == recommender.ModeObserveOnly
+	return isForbidden && d.Adjustments[r].Cause == reason.CPUGivenBack
+}
+
+// requireNotLowered checks that a target takes nothing away, apart from what an override asks for and from forbidden temporary CPU.
 func requireNotLowered(t *rapid.T, d recommender.Decision, r size.Resource) {
+	keeps := d.Current.Get(r)
+	if mustReturnTemporaryCPU(d, r) {
+		keeps = d.Lasting.Current.RequestMillis
+	}
 	if !followsOverride(d, r) {
-		require.GreaterOrEqual(t, d.Target.Get(r), d.Current.Get(r), "%s: %+v", r, d)
+		require.GreaterOrEqual(t, d.Target.Get(r), keeps, "%s: %+v", r, d)
 	}
 }
 
@@ -165,33 +185,25 @@ func TestNewServiceIsNotLowered(t *testing.T) {
 func TestOneOddRowChangesNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
-		for i := range h.Usage { // a second row above the size would confirm the first
+		for i := range h.Usage { // Further rows above the size would confirm the odd one.
 			slot := &h.Usage[i]
 			had := sizeAt(h, time.Unix(slot.Start, 0))
 			slot.CPUMillis, slot.MemoryBytes = min(slot.CPUMillis, had.CPUMillis), min(slot.MemoryBytes, had.MemoryBytes)
-		}
-		i := rapid.IntRange(0, len(h.Usage)-1).Draw(t, "slot")
-		if p.Traits().FollowsLoad && i >= len(h.Usage)-7 { // it reacts to one slot, for an hour
-			return
+			slot.CPUPeakMillis, slot.CPUTotalMillis = min(slot.CPUPeakMillis, had.CPUMillis), slot.CPUMillis*had.Replicas
 		}
 		without := *h
-		without.Usage = slices.Delete(slices.Clone(h.Usage), i, i+1)
-		odd := &h.Usage[i]
-		odd.CPUMillis, odd.MemoryBytes, odd.ThrottledSeconds = 100*size.MaxCPUMillis, 100*size.MaxMemoryBytes, 0
+		without.Usage = slices.Clone(h.Usage)
+		i := len(h.Usage) - rapid.IntRange(1, len(h.Usage)).Draw(t, "slots ago")
+		odd, missing := &h.Usage[i], &without.Usage[i]
+		odd.CPUPeakMillis, missing.CPUPeakMillis = size.MaxCPUMillis, 0
+		if rapid.Bool().Draw(t, "the whole row") {
+			odd.CPUMillis, odd.CPUTotalMillis, odd.MemoryBytes = size.MaxCPUMillis, size.MaxCPUMillis, size.MaxMemoryBytes
+			missing.CPUMillis, missing.CPUTotalMillis, missing.MemoryBytes, missing.CPUReplicas, missing.MemoryReplicas = 0, 0, 0, 0, 0
+		}
 
 		d, want := recommender.Decide(p, h), recommender.Decide(p, &without)
 
-		delaysCPU := i >= len(h.Usage)-7 && d.Target.CPUMillis != want.Target.CPUMillis // It may be the present load.
-		if delaysCPU {
-			require.Less(t, want.Target.CPUMillis, d.Target.CPUMillis, "%+v\n%+v", want, d)
-			require.LessOrEqual(t, d.Need.CPUMillis, max(want.Need.CPUMillis, h.Current.CPUMillis), "%+v\n%+v", want, d)
-		} else {
-			require.Equal(t, want.Target.CPUMillis, d.Target.CPUMillis, "%+v\n%+v", want, d)
-		}
-		require.Equal(t, want.Need.MemoryBytes, d.Need.MemoryBytes, "%+v\n%+v", want, d)
-		if !delaysCPU || !isCoupled(p) {
-			require.Equal(t, want.Target.MemoryBytes, d.Target.MemoryBytes, "%+v\n%+v", want, d)
-		}
+		require.Equal(t, []any{want.Need, want.Target, want.TargetLimits}, []any{d.Need, d.Target, d.TargetLimits}, "%+v\n%+v", want, d)
 	})
 }
 
@@ -240,14 +252,18 @@ func TestRecommendedSizeIsOneThatThereIs(t *testing.T) {
 
 		d := recommender.Decide(p, h)
 
-		if slices.Contains(reasonCodes(d), "PINNED") || slices.Contains(reasonCodes(d), "PLAN_ENDED") {
-			p.Step.MemoryBytes = 0 // Their amounts are not rounded.
-			if !isCoupled(p) {
-				p.Step.CPUMillis = 0
+		unrounded := h.Current
+		for _, r := range size.Resources {
+			isLasting := r == size.CPU && d.Recommended.CPUMillis == d.Lasting.Current.RequestMillis
+			if isLasting || (followsOverride(d, r) && !isCoupled(p)) {
+				unrounded.Set(r, d.Recommended.Get(r))
 			}
 		}
-		requireExists(t, p, h.Current, d.Recommended)
-		requireExists(t, p, h.Current, d.Target)
+		if i := slices.IndexFunc(h.Changes, func(c recommender.Change) bool { return isSamePair(c.Size, d.Recommended) }); i >= 0 && reverts(d) {
+			unrounded = h.Changes[i].Size
+		}
+		requireExists(t, p, h.Current, unrounded, d.Recommended)
+		requireExists(t, p, h.Current, unrounded, d.Target)
 		for _, r := range size.Resources {
 			amount := d.Recommended.Get(r)
 			require.True(t, amount >= p.Min.Get(r) && (p.Max.Get(r) == 0 || amount <= p.Max.Get(r)), "%s: %+v", r, d)
@@ -344,17 +360,30 @@ func TestAskedAgainTheAnswerStays(t *testing.T) {
 		applyTarget(h, d)
 
 		again := recommender.Decide(p, h)
-		// Incidents, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for
-		// example, a service gets more. And the revert of an override is a step of its own.
-		// Either takes one more change, and no further one.
-		isJudgedAnew := len(h.Incidents)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes
-		getsMore := d.Target.MemoryBytes != d.Current.MemoryBytes && again.Target.MemoryBytes > d.Target.MemoryBytes
-		if isJudgedAnew && getsMore || slices.Contains(reasonCodes(d), "PLAN_ENDED") {
+		if takesSecondStep(h, d, again) {
 			applyTarget(h, again)
 			d, again = again, recommender.Decide(p, h)
 		}
 		require.Equal(t, d.Target, again.Target, "%+v\n%+v", d, again)
 	})
+}
+
+// takesSecondStep reports whether a decision may be followed by one more change, and then by no further one. The history is that after the
+// first decision.
+func takesSecondStep(h *recommender.History, first, second recommender.Decision) bool {
+	// Incidents, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for example, a
+	// service gets more.
+	isJudgedAnew := len(h.Incidents)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes
+	getsMore := first.Target.MemoryBytes != first.Current.MemoryBytes && second.Target.MemoryBytes > first.Target.MemoryBytes
+	// A higher CPU limit takes its request up in proportion, for agents that set only requests. The limit then stays without that request.
+	hasRaisedLimit := first.TargetLimits.CPUMillis > first.CurrentLimits.CPUMillis && second.TargetLimits.CPUMillis == first.TargetLimits.CPUMillis
+	lowersRequest := second.Target.CPUMillis < first.Target.CPUMillis
+	switch {
+	case isJudgedAnew && getsMore, hasRaisedLimit && lowersRequest:
+		return true
+	default:
+		return reverts(first) || reverts(second) // The revert of an override is a step of its own.
+	}
 }
 
 // applyTarget gives a service its target, and lets a minute pass.
@@ -367,11 +396,10 @@ func applyTarget(h *recommender.History, d recommender.Decision) {
 	h.Now = h.Now.Add(time.Minute)
 }
 
-// requireExists checks that a policy has a size, apart from what the service has already.
-func requireExists(t *rapid.T, p *recommender.Policy, current, s size.Size) {
-	kept := s.CPUMillis == current.CPUMillis && s.MemoryBytes == current.MemoryBytes
+// requireExists checks that a policy has a size, apart from what the service has already, and from amounts that need no rounding.
+func requireExists(t *rapid.T, p *recommender.Policy, current, unrounded, s size.Size) {
 	switch {
-	case kept:
+	case isSamePair(s, current), isSamePair(s, unrounded):
 	case len(p.Catalogue) > 0:
 		require.Contains(t, p.Catalogue, size.Size{CPUMillis: s.CPUMillis, MemoryBytes: s.MemoryBytes})
 	case p.MemoryPerCore > 0:
@@ -380,7 +408,7 @@ func requireExists(t *rapid.T, p *recommender.Policy, current, s size.Size) {
 	default:
 		for _, r := range size.Resources {
 			multiple := s.Get(r)%max(p.Step.Get(r), 1) == 0
-			require.True(t, multiple || s.Get(r) == current.Get(r) || s.Get(r) == p.Max.Get(r), "%s of %s", r, s)
+			require.True(t, multiple || slices.Contains([]int64{current.Get(r), unrounded.Get(r), p.Max.Get(r)}, s.Get(r)), "%s of %s", r, s)
 		}
 	}
 }

@@ -77,6 +77,7 @@ func (v *Verdict) recordObstacle(why Reason, end time.Time) {
 }
 
 // verdict returns the Verdict of a resource. It must be called after the guardrails have recorded their obstacle. Its cases are:
+//   - The resource rises only because the policy couples it with one that falls in parts.
 //   - A raise is recommended.
 //   - The service needs a raise, but is at the policy's maximum.
 //   - A scale-down is recommended.
@@ -88,6 +89,8 @@ func (d *draft) verdict(r size.Resource) Verdict {
 	staysAsItIs := d.direction(r, d.Target, d.TargetLimits) == 0
 	bound := d.limitedBy[r] // the maximum or the cap that gives the service less than it needs, if there is one
 	switch {
+	case d.risesOnTheWay(r):
+		return Verdict{Cause: d.causeFromPolicy(r)}
 	case d.raises(r), d.raisesLimitAlone(r):
 		return Verdict{Cause: d.causeOfRaise(r), Obstacle: d.Verdicts[r].Obstacle, Urgent: isUrgent}
 	case staysAsItIs && bound.Code == reason.PolicyMaximum && d.needsMoreThanItHas(r):

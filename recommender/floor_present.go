@@ -1,7 +1,6 @@
 package recommender
 
 import (
-	"cmp"
 	"fmt"
 	"time"
 
@@ -42,14 +41,11 @@ func (h *History) highestInLast(length time.Duration, value func(*Slot) int64) (
 
 // cpuPerReplica returns how much CPU the busiest replica would have used in a slot, if the given number of replicas had shared the load.
 func (h *History) cpuPerReplica(s *Slot, replicas int64) int64 {
-	measured := int64(s.CPUReplicas)
-	if replicas <= 0 || measured <= replicas {
+	if replicas <= 0 || int64(s.CPUReplicas) <= replicas {
 		return s.CPUMillis
 	}
-	// In a rollout, an old pod and its replacement are both measured in the same slot, but they did not carry their load at the same time.
-	// So the total is scaled down to the number of replicas that ran together.
-	together := min(measured, cmp.Or(h.mostReplicasIn(s), measured))
-	return max(s.CPUMillis, s.CPUTotalMillis*together/measured/replicas)
+	load, _ := s.cpuLoad(h.mostReplicasIn(s))
+	return max(s.CPUMillis, load/replicas)
 }
 
 // mostReplicasIn returns how many replicas the service had at most during a slot, or 0 if its sizes do not reach back so far.

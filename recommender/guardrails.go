@@ -99,6 +99,9 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 				// This resource should change, but the first part of the change moves only the other one.
 				d.Verdicts[r].recordObstacle(why, time.Time{})
 			}
+			if d.risesOnTheWay(r) {
+				d.Adjustments[r] = Adjustment{Cause: reason.PolicySize}
+			}
 			if d.Target.Get(r) > target.Get(r) {
 				// Show among the floors why the request stays above the recommended one.
 				d.listFloor(r, d.Target.Get(r), why, time.Time{})
@@ -113,6 +116,12 @@ func (d *draft) applyGuardrails(guardrails []guardrail) {
 	if d.State != StateLimited {
 		d.State = StateHeld
 	}
+}
+
+// risesOnTheWay reports whether the target raises a resource although no raise is recommended. Under a policy that couples CPU and memory,
+// the first part of a scale-down of one may be a size with more of the other.
+func (d *draft) risesOnTheWay(r size.Resource) bool {
+	return d.Target.Get(r) > d.Current.Get(r) && !d.raises(r)
 }
 
 // addHold records why the change of a resource is held back. A reason that keeps a suffering service from its raise is put first: after an
@@ -310,11 +319,8 @@ func (d *draft) limitToMaxChange(target size.Size) size.Size {
 		return target
 	}
 	// If the policy couples CPU and memory, no allowed size may lie between the current one and the goal. Then take the next size that
-	// covers the goal, or else make the whole change. That size may have no more of a resource than either end of the change: a service
-	// with 2 cores and 2Gi must not get 6Gi on its way to 500m and 2Gi.
-	onTheWay := d.policy.bounds()
-	onTheWay.high = larger(d.Current, target)
-	for _, within := range []sizeRange{near, onTheWay} {
+	// covers the goal, or else make the whole change.
+	for _, within := range []sizeRange{near, d.policy.bounds()} {
 		part := d.policy.fit(goal, d.Current, within)
 		part.Replicas = goal.Replicas
 		if part.CPUMillis != d.Current.CPUMillis || part.MemoryBytes != d.Current.MemoryBytes {

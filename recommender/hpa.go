@@ -366,7 +366,8 @@ func (h *History) latestUsage(r size.Resource) int64 {
 	case slot == nil:
 		return 0
 	case r == size.CPU:
-		return slot.cpuTotal() / int64(slot.CPUReplicas)
+		millis, replicas := slot.cpuLoad(h.mostReplicasIn(slot))
+		return millis / replicas
 	default:
 		return slot.workingSet()
 	}

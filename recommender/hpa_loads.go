@@ -23,7 +23,7 @@ import (
 
 // load is the CPU that the replicas used together in one slot.
 type load struct {
-	usual               float64 // millicores, in a typical minute
+	usual               float64 // millicores, on average
 	peak                float64 // millicores, in the busiest minute
 	replicas            float64 // how many replicas shared the load
 	otherMetricReplicas float64 // the replicas that a metric other than CPU must have asked for, or 0
@@ -63,8 +63,19 @@ type replay struct {
 // samples do not fall on the same times each day.
 const sampleStride = 11
 
-// cpuTotal returns the CPU of all replicas, also if a source has reported only the busiest one.
-func (s *Slot) cpuTotal() int64 { return cmp.Or(s.CPUTotalMillis, s.CPUMillis*int64(s.CPUReplicas)) }
+// cpuLoad returns the CPU that the replicas have used together, on average over the slot, and by how many replicas that was shared.
+// running is the most replicas that the service had at once in the slot, or 0 if that is unknown.
+//
+// In a rollout, each old replica and its replacement are measured in the same slot, but they did not have their load at the same time. A
+// total that counts both in full, as sums of medians do, is cut to what the running replicas can have used.
+func (s *Slot) cpuLoad(running int64) (millis, replicas int64) {
+	replicas = min(int64(s.CPUReplicas), cmp.Or(running, int64(s.CPUReplicas)))
+	millis = cmp.Or(s.CPUTotalMillis, s.CPUMillis*replicas) // A source may report only the busiest replica.
+	if replicas < int64(s.CPUReplicas) {
+		millis = min(millis, replicas*s.cpuPeak())
+	}
+	return millis, replicas
+}
 
 // replay returns the service's replay, or nil if it has no CPU usage. It is computed only once.
 func (f *facts) replay() *replay {
@@ -111,17 +122,14 @@ func (p *replay) addLoads(h *History) {
 			continue
 		}
 		slotSize := sizes.during(slot.Start)
-		ownPerPod := float64(slot.cpuTotal()) / float64(slot.CPUReplicas)
-		perPod := ownPerPod + others.perReplica(slot.Start)
-		// In a rollout, each old replica and its replacement are measured in the same slot, but they did not have their load at the same
-		// time. So the number of replicas comes from the service's size if that is lower.
-		replicas := float64(slot.CPUReplicas)
-		if slotSize.replicas > 0 && slotSize.replicas < int64(slot.CPUReplicas) {
-			replicas = float64(slotSize.replicas)
-		}
+		ownLoad, sharedBy := slot.cpuLoad(slotSize.replicas)
+		replicas := float64(sharedBy)
+		ownPerPod := float64(ownLoad) / replicas
+		perPod := ownPerPod + others.perReplica(slot.Start, slotSize.replicas)
 		l := load{usual: perPod * replicas, replicas: replicas}
-		// Only the busiest replica's peak is known, so all replicas are assumed to peak by the same factor.
-		l.peak = l.usual * float64(slot.cpuPeak()) / float64(slot.CPUMillis)
+		// Only the busiest replica's peak is known, so all replicas are assumed to peak by the same factor. With bursts, the mean is above
+		// the median, and already has a part of that factor.
+		l.peak = l.usual * max(1, float64(slot.cpuPeak())/max(float64(slot.CPUMillis), ownPerPod))
 		isRollout := slot.Starting && replicas < float64(slot.CPUReplicas)
 		if extra := float64(slot.cpuPeak() - slot.CPUMillis); isRollout && extra > p.startExtra {
 			p.rollout, p.startExtra = l, extra
@@ -269,14 +277,16 @@ func newLoadCursor(containers []*History) (c loadCursor) {
 }
 
 // perReplica returns the CPU that the containers of one pod used together in a slot. A nearby slot stands in for one that is missing.
-func (c loadCursor) perReplica(start int64) (used float64) {
+// running is as for Slot.cpuLoad.
+func (c loadCursor) perReplica(start, running int64) (used float64) {
 	for i, slots := range c {
 		for len(slots) > 1 && slots[1].Start <= start {
 			slots = slots[1:]
 		}
 		c[i] = slots // The next call continues from here.
 		if len(slots) > 0 && slots[0].CPUReplicas > 0 {
-			used += float64(slots[0].cpuTotal()) / float64(slots[0].CPUReplicas)
+			millis, replicas := slots[0].cpuLoad(running)
+			used += float64(millis) / float64(replicas)
 		}
 	}
 	return used

@@ -538,3 +538,17 @@ func TestStarvingDoesNotWithdrawARaiseBackToTheOwnersRequest(t *testing.T) {
 		require.InDelta(t, 885, p.decide().Target.CPUMillis, 15, "restarts: %t", restarts)
 	}
 }
+
+func TestLoadInASlotWithARolloutCountsOnce(t *testing.T) {
+	decide := func(measuredTimes int32, totalTimes int64) int64 {
+		w := newWeb(t, onCPU(50, 4, 12), 2000, flat(1000))
+		w.run(7 * day)
+		peak := &w.Usage[500]
+		peak.CPUMillis, peak.CPUPeakMillis, peak.CPUTotalMillis = 800, 800, totalTimes*800*int64(peak.CPUReplicas)
+		peak.CPUReplicas *= measuredTimes
+		return w.decide().Recommended.CPUMillis
+	}
+	want := decide(1, 1)
+	require.Equal(t, want, decide(2, 1), "old and new pods have shared the load")
+	require.Equal(t, want, decide(2, 2), "the total is the sum of the medians of old and new pods")
+}

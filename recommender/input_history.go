@@ -156,11 +156,11 @@ const (
 )
 
 // Slot is how much a service used in ten minutes. CPU and memory are those of the busiest replica, as all replicas get the
-// same size.
+// same size. CPUMillis is the median of the minutes, and MemoryBytes the highest value.
 type Slot struct {
 	Start            int64 // Unix time in seconds
 	CPUMillis        int64
-	CPUTotalMillis   int64 // of all replicas together
+	CPUTotalMillis   int64 // the CPU time of all replicas, divided by the length of the slot
 	MemoryBytes      int64
 	CPUReplicas      int32 // for how many replicas the CPU usage is known
 	MemoryReplicas   int32 // for how many replicas the memory usage is known

@@ -30,6 +30,20 @@ func readHistory(p *Policy, reported *History) *History {
 	return h
 }
 
+// Believed returns a copy of the history with the samples and signals that decisions go by. Reports use it, so that they agree with the
+// decision. It also returns when the releases ran that have been rolled back, for a report that reads older usage than the history has.
+func (h *History) Believed() (*History, []RolledBackPeriod) {
+	read := new(*h)
+	read.dropImplausibleSamples()
+	read.resolveSignals()
+	read.dropAbandonedEvidence()
+	var periods []RolledBackPeriod
+	for _, period := range read.rollbacks.periods {
+		periods = append(periods, period.RolledBackPeriod)
+	}
+	return read, periods
+}
+
 // readRelatedServices drops the implausible samples of the pod's other containers, and of the groups of replicas beside the service. An
 // autoscaler adds up the usage of all containers, and a rule for groups that of all groups.
 func (h *History) readRelatedServices() {

@@ -241,21 +241,6 @@ func (b *rollbacks) abandonedRaise(rc resourceChange) *release {
 	return blamed
 }
 
-// WithoutRollbacks returns the history as decisions see it: without the OOM kills, other shortages and peaks of releases that have been
-// rolled back. Reports use it, so that they agree with the decision. It also returns when those releases ran, for a report that reads
-// older usage than the history has. The history itself is not changed.
-func (h *History) WithoutRollbacks() (*History, []RolledBackPeriod) {
-	read := new(*h)
-	read.dropImplausibleSamples()
-	read.resolveSignals()
-	read.dropAbandonedEvidence()
-	var periods []RolledBackPeriod
-	for _, period := range read.rollbacks.periods {
-		periods = append(periods, period.RolledBackPeriod)
-	}
-	return read, periods
-}
-
 // forgetAbandonedReleases takes what only abandoned releases have caused out of the history.
 //
 // It also has to undo the raises of memory for those releases. For that it reuses the code for overrides, which are pins and minimums that

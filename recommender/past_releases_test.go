@@ -305,7 +305,7 @@ func TestRollbackForgetsTheCPUThatOnlyTheAbandonedReleaseBurned(t *testing.T) {
 			c.run("a")
 			d := c.decide()
 			require.Equal(t, test.isForgotten, d.Recommended.CPUMillis == want, reasons(d))
-			counted, _ := c.WithoutRollbacks()
+			counted, _ := c.Believed()
 			require.Equal(t, test.isForgotten, len(counted.Incidents) == 0)
 		})
 	}
@@ -314,7 +314,7 @@ func TestRollbackForgetsTheCPUThatOnlyTheAbandonedReleaseBurned(t *testing.T) {
 func TestHistoryForReportsHasNoKillOrPeakOfARolledBackRelease(t *testing.T) {
 	c := newFollowingService()
 	c.leakBesideFirstRelease("b", 410*mib)
-	counted, periods := c.WithoutRollbacks()
+	counted, periods := c.Believed()
 	require.Empty(t, counted.Signals)
 	require.Equal(t, 410*mib, counted.MemoryPeak(c.Now.Add(-day)))
 	require.Equal(t, 410*mib, periods[0].OthersBytes)

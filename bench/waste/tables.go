@@ -81,22 +81,26 @@ func (t *tables) addUsage(p *play, c *playedContainer) {
 }
 
 // sumUpSlot does what the view service_usage does. A replica's CPU is the upper median of its minutes, and one with under half as many
-// minutes as another is not the busiest.
+// minutes as another is not the busiest. The total is the CPU time of all replicas, divided by the minutes that have passed.
 func (t *tables) sumUpSlot() {
 	if len(t.history.Usage) == 0 {
 		return
 	}
 	slot := &t.history.Usage[len(t.history.Usage)-1]
-	slot.CPUMillis, slot.CPUTotalMillis = 0, 0
+	slot.CPUMillis = 0
 	slot.CPUReplicas, slot.MemoryReplicas = int32(len(t.minutes)), int32(len(t.minutes))
+	var total float64
 	for _, minutes := range t.minutes {
 		slices.Sort(minutes)
 		median := int64(minutes[len(minutes)/2])
-		slot.CPUTotalMillis += median
+		for _, millis := range minutes {
+			total += millis
+		}
 		if 2*len(minutes) >= len(t.minutes[0]) {
 			slot.CPUMillis = max(slot.CPUMillis, median)
 		}
 	}
+	slot.CPUTotalMillis = int64(math.Round(total / float64(len(t.minutes[0]))))
 }
 
 // addSignals shows the busiest replica to the sources' own detectors.

@@ -51,10 +51,10 @@ type step struct {
 // New returns the chart of CPU or memory. It shows the usage and the OOM kills that the recommendation rests on, and so leaves out those of
 // a release that has been rolled back.
 func New(resource size.Resource, h *recommender.History, r *tidemarkv1.Recommendation) Chart {
-	h, _ = h.WithoutRollbacks()
+	h, _ = h.Believed()
 	format := func(amount int64) string { return report.FormatAmount(resource, amount) }
 	s := scale{begin: h.Now.Add(-recommender.Window), end: h.Now, top: 1}
-	usage, above := usageOf(resource, model.WithoutCPUSpikes(h))
+	usage, above := usageOf(resource, h)
 	if len(usage) > 0 && usage[0].from.Before(s.end) {
 		s.begin = usage[0].from
 	}

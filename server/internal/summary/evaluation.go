@@ -77,8 +77,7 @@ func (e *Evaluation) IsEvaluated() bool { return e.evaluateTime != 0 }
 // service was scaled to zero count as zero usage, and so lower the means. Impossible values are skipped, because they would spoil the sums
 // over all services.
 func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth float64) *Usage {
-	h, rolledBack := h.WithoutRollbacks()
-	h = model.WithoutCPUSpikes(h)
+	h, rolledBack := h.Believed()
 	var sum savings.Amount
 	var cpuSlots, memorySlots, peakCPU, peakMemory int64
 	isPool := model.IsPool(labels)
@@ -115,7 +114,7 @@ func UsageOf(h *recommender.History, labels map[string]string, replicaGrowth flo
 	// The signals are the times at which the service ran out of memory, oldest first.
 	if len(h.Signals) > 0 {
 		latest := h.Signals[len(h.Signals)-1]
-		usage.OutOfMemory, usage.HasOutgrown = latest.Time.UnixMilli(), cmp.Or(h.Limits.MemoryBytes, h.Current.MemoryBytes) > h.MemoryAt(latest)
+		usage.OutOfMemory, usage.HasOutgrown = latest.Time.UnixMilli(), cmp.Or(h.Limits.MemoryBytes, h.Current.MemoryBytes) > latest.MemoryBytes
 	}
 	return usage
 }

@@ -112,7 +112,7 @@ var Groups = []Group{
 		{Name: MemoryNeeded, resource: memory, traits: objects, Meaning: "The service needs memory that it has above its maximum."},
 		{Name: UnlikelyUse, traits: objects, Meaning: "Usage is so high that it is probably in the wrong unit."},
 		{Name: UnlikelyKills, resource: memory, traits: objects, Meaning: "An exporter probably repeats one OOM kill."},
-		{Name: TooManyRaises, resource: cpu, traits: objects, Meaning: "CPU was scaled up three times within a day."},
+		{Name: TooManyRaises, resource: cpu, traits: objects, Meaning: "CPU was scaled up three times within a day, or doubled three times in place."},
 		{Name: Autoscaled, traits: objects | choice, Meaning: "An autoscaler sets the replicas, or its target decides the request."},
 		{Name: BaseKept, traits: objects, Meaning: "The policy has groups, so the service itself stays as its owner declared it."},
 		{Name: NeedsRestart, resource: memory, traits: objects, Meaning: "The change would restart replicas, and the policy does not allow that."},

@@ -389,7 +389,7 @@ func (x *ReleaseRaise) GetSentence() string {
 }
 
 // UsagePoint is the highest usage of the busiest replica within an interval. What was not measured is absent. In periods
-// over 6 hours, CPU is the highest ten-minute median, which is what recommendations go by.
+// over 6 hours, CPU is the highest ten-minute median. By default, recommendations go by `cpu_peak_millis`.
 type UsagePoint struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`

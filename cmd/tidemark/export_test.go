@@ -96,10 +96,10 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 	t.Setenv("TIDEMARK_PROMETHEUS_URL", web.URL) // for a source
 	stricter := writePolicy(t, "defaults: {min: {cpu: 8}}")
 	checkOutputs(t, []outputTest{
-		{command: "list --min-change 20", prints: []string{"4→(1050m)", "8Gi→(2.31Gi)", "4→(~1050m)", "held back", "provisional"}},
+		{command: "list --min-change 20", prints: []string{"4→(1080m)", "8Gi→(2.31Gi)", "4→(~1080m)", "held back", "provisional"}},
 		{command: "list -n lab -o wide", prints: []string{"lab/young", "1/2Gi"}, not: []string{"prod/"}},
 		{command: "list --reason off", prints: []string{"prod/cache"}, not: []string{"prod/web"}},
-		{command: "savings --min-change 20 -o wide", prints: []string{"-2.95 cores, -5.69Gi", "4→~1050m", "~-2.95 cores", "do not count as freed", "none/8Gi"}},
+		{command: "savings --min-change 20 -o wide", prints: []string{"-2.92 cores, -5.69Gi", "4→~1080m", "~-2.92 cores", "do not count as freed", "none/8Gi"}},
 		{command: "get prod/web -o json", prints: []string{`"recommendedLimits":{"memoryBytes":"8589934592"}`}},
 		{command: "explain prod/web --verbose", prints: []string{"2 GiB → 2.3 GiB", "2.3 GiB → 2.31 GiB", "recommended limits"}},
 		{command: "get web", status: 1, prints: []string{"did you mean prod/web?"}},
@@ -113,7 +113,7 @@ func TestObservingTeamGetsItsSizes(t *testing.T) {
 		{command: "export prod/cache", prints: []string{"# prod/cache: memory from 8Gi to 2368Mi\n", `cpu: "4"`, "memory: 2368Mi"}, not: []string{"only observes"}},
 		{command: "export prod/kv-tikv", prints: []string{"kind: TidbCluster\nmetadata:\n  name: kv\n  namespace: prod\nspec:\n  tikv:\n    limits:\n      memory: 8Gi\n"}},
 		{command: "export prod/web", prints: []string{"no patch reaches spec.template.spec.containers[name=main].resources of its Rollout"}, not: []string{"kind:"}},
-		{command: "export prod/web --format values", prints: []string{"\nresources:\n  limits:\n    memory: 8Gi\n  requests:\n    cpu: 1050m\n    memory: 2368Mi\n"}},
+		{command: "export prod/web --format values", prints: []string{"\nresources:\n  limits:\n    memory: 8Gi\n  requests:\n    cpu: 1080m\n    memory: 2368Mi\n"}},
 		{command: "export --check", status: 1, prints: []string{"a change is due for 4 of"}, not: []string{"young"}},
 		{command: "export --check --min-change 90", prints: []string{"No change is due"}, not: []string{"kind:"}},
 		{command: "export -n lab --all --no-namespace", prints: []string{"lab/young: the size that it has in the cluster", "memory: 8Gi"}, not: []string{"namespace", "replicas:"}},

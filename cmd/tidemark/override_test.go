@@ -43,7 +43,7 @@ policies:
 		{command: "undo prod/web --reason slow\x1b[2J", prints: []string{
 			"prod/web is pinned back to 4 cores and 8 GiB by ann until it is released", "memory from 2.31 GiB to 8 GiB; that takes back the change of", "No agent is running",
 		}, not: []string{"\x1b"}},
-		{command: "get prod/web", prints: []string{"1050m→4", "2.31Gi→8Gi"}},
+		{command: "get prod/web", prints: []string{"1080m→4", "2.31Gi→8Gi"}},
 		{command: "pin prod/cache --memory 16Gi", prints: []string{"its size stays", "it does not get 16 GiB: the policy's mode is observe-only"}},
 		{command: "pin prod/careful --memory 16Gi --cpu present", prints: []string{"pinned to 4 cores and 16 GiB", "at most 10 GiB", "allows no restart"}},
 		{command: "pin lab/young --memory 16Gi --at-least --for 3d --reason sale --from " + later, prints: []string{"If it began now", "from 8 GiB to 16 GiB"}},
@@ -62,7 +62,7 @@ policies:
 		{command: "release prod/* --all", prints: []string{"prod/cache is no longer", "prod/careful is no longer"}, not: []string{"lab/"}},
 		{command: "overrides -o json", prints: []string{`"service":"lab/young"`}, not: []string{"prod/"}},
 		{command: "history prod/web", not: []string{"\x1b"}, prints: []string{
-			"resize    Tidemark  Lowered memory from 8Gi to 2368Mi, because", "lowered CPU from 4 cores to 1.05 cores",
+			"resize    Tidemark  Lowered memory from 8Gi to 2368Mi, because", "lowered CPU from 4 cores to 1.08 cores",
 			"decision  ann       pinned back to 4 cores and 8 GiB",
 			"* is held until it is released (incident)", "released: no longer pinned back to 4 cores and 8 GiB (fixed)",
 		}},

@@ -64,7 +64,7 @@ func TestSavingsShowPoolsOnlyForTheWholeFleet(t *testing.T) {
 
 func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
 	testenv.Slow(t)
-	// Each namespace has one pod, which should go from 4 cores to 1050m. A proxy goes from 100m to 55m. Only CPU has a price.
+	// Each namespace has one pod, which should go from 4 cores to 1080m. A proxy goes from 100m to 60m. Only CPU has a price.
 	withInit := func(cores float64) map[string]float64 {
 		return map[string]float64{
 			`kube_pod_init_container_info{container="setup"}`:                             1,
@@ -100,7 +100,7 @@ func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
 	}
 
 	table, worth := scan("table"), worthByTenant(t, scan("csv"))
-	require.InDeltaMapValues(t, map[string]float64{"plain": 59, "same-init": 0, "large-init": 20, "sidecars": 59.9}, worth, 0.001, table)
+	require.InDeltaMapValues(t, map[string]float64{"plain": 58.4, "same-init": 0, "large-init": 20, "sidecars": 59.2}, worth, 0.001, table)
 	for tenant, money := range worth {
 		require.Regexp(t, fmt.Sprintf(`\n%s .* %s +\S+\n`, tenant, savings.FormatTotal(money)), table)
 	}

@@ -70,8 +70,8 @@ func TestScanGivesTheSizesOfAServer(t *testing.T) {
 
 	status, table, stderr := scanning(t, "scan", "--prometheus-url", address, "-n", "shop", "--cpu-price", "20")
 	require.Zero(t, status, stderr)
-	require.Regexp(t, `^The requests are worth 320 USD a month, and would be worth 84.00 .*\n\nSERVICE +CPU.*\nshop/orders +4→1050m .* 8Gi→9.63Gi +=request .* OOM kills\nshop/cart +4→1050m .*\n\nServices: 2 in all, 1 at risk`, table)
-	require.Regexp(t, `(?s)\nused on average +4.00 .*\nfreed by the sizes +11.80 +\S+ +236\n.*\nAn estimate of the bill needs`, table)
+	require.Regexp(t, `^The requests are worth 320 USD a month, and would be worth 86.40 .*\n\nSERVICE +CPU.*\nshop/orders +4→1080m .* 8Gi→9.63Gi +=request .* OOM kills\nshop/cart +4→1080m .*\n\nServices: 2 in all, 1 at risk`, table)
+	require.Regexp(t, `(?s)\nused on average +4.00 .*\nfreed by the sizes +11.68 +\S+ +234\n.*\nAn estimate of the bill needs`, table)
 
 	status, lines, stderr := scanning(t, "scan", "--prometheus-url", address, "-o", "json")
 	require.Zero(t, status, stderr)

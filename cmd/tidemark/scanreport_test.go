@@ -150,7 +150,7 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 		}),
 		oversized("bare", func(w *scannedWorkload) { w.Namespace, w.CPU, w.Memory, w.MemoryLimit = "lab", 0, 0, 0 }),
 		oversized("greedy", func(w *scannedWorkload) { w.Memory, w.MemoryLimit, w.UsedMemory = 400<<20, 8<<30, 3<<30 }),
-		oversized("right", func(w *scannedWorkload) { w.CPU, w.Memory, w.MemoryLimit = 1.2, 704<<20, 704<<20 }),
+		oversized("right", func(w *scannedWorkload) { w.CPU, w.Memory, w.MemoryLimit = 1.1, 704<<20, 704<<20 }),
 		oversized(longName, func(w *scannedWorkload) { w.SideCar = true }),
 		oversized("scaled", func(w *scannedWorkload) {
 			w.Autoscaler = &prometheustest.Autoscaler{Name: "scaled", Metrics: map[string]string{"memory": "utilization"}}
@@ -164,10 +164,10 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 	require.Zero(t, status, stderr)
 	requireFitsTerminal(t, table)
 	for _, want := range []string{
-		`shop/gap +4→~1050m .* 2Gi→~704Mi .* missing data`, `gap\s+of\s+about\s+[345]0\s+minutes`,
-		`lab/bare +none→\(1050m\) .* no request`, `shop/greedy .* above its request`, `shop/right +1200m +none +1 +704Mi`,
-		"shop/" + longName + `\n +4→1050m`, `shop/scaled +4→1200m .* ø3.0 +168 +autoscaled`, `\nmissing usage .* shop/gap`,
-		`\nlab +1 +0.00 +(19.9\d|20.00) +-21.00 +1.0\d`, // The mean includes the slots at both ends, which the history covers only in part.
+		`shop/gap +4→~1080m .* 2Gi→~704Mi .* missing data`, `gap\s+of\s+about\s+[345]0\s+minutes`,
+		`lab/bare +none→\(1080m\) .* no request`, `shop/greedy .* above its request`, `shop/right +1100m +none +1 +704Mi`,
+		"shop/" + longName + `\n +4→1080m`, `shop/scaled +4→1080m .* ø3.0 +175 +autoscaled`, `\nmissing usage .* shop/gap`,
+		`\nlab +1 +0.00 +(19.9\d|20.00) +-21.60 +1.0\d`, // The mean includes the slots at both ends, which the history covers only in part.
 	} {
 		assert.Regexp(t, want, table)
 	}
@@ -207,7 +207,7 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 		status, text, stderr := scanning(t, "scan", "shop/*", "--kubeconfig", kubeconfig, "-l", "app.kubernetes.io/part-of=checkout", "--explain")
 		require.Zero(t, status, stderr)
 		require.Contains(t, stderr, "Reading the Service monitoring/stack:9090")
-		require.Regexp(t, `^shop/right \(Sized\): Its size fits its usage(.*\n)+.*gets 4 % headroom`, text)
+		require.Regexp(t, `^shop/right \(Sized\): Its size fits its usage(.*\n)+.*with 8 % headroom`, text)
 		require.NotContains(t, text, "shop/greedy")
 		require.Contains(t, stderr, "ignores what teams have set for shop/gap: pass")
 		require.NotContains(t, stderr, "forbidden", "the built-in policy needs no annotations")
@@ -274,8 +274,8 @@ func TestScanReadsTheFilesOfABacktest(t *testing.T) {
 	status, table, stderr := scanning(t, args...)
 	require.Zero(t, status, stderr)
 	require.Regexp(t, `\ntoo little history +0.00 +1.3\d +1 +vms/<b>`, table)
-	require.Regexp(t, `vms/db +4→1200m +- +1 +2Gi→704Mi`, table)
-	require.Regexp(t, `vms/<b>\S+ +4→1200m +- +1 +2Gi→~704Mi .* new service`, table)
+	require.Regexp(t, `vms/db +4→1080m +- +1 +2Gi→704Mi`, table)
+	require.Regexp(t, `vms/<b>\S+ +4→1080m +- +1 +2Gi→~704Mi .* new service`, table)
 	require.False(t, strings.ContainsAny(table+stderr, "\x1b\u202e"))
 	require.Contains(t, stderr, "left out, as a name has at most")
 	require.Contains(t, stderr, "the recording ends on May 11, 2011")

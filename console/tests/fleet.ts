@@ -19,18 +19,18 @@ interface Service {
 export const orders: Service = {
   name: "shop/orders",
   requests: [2, 4],
-  usage: [1.7, 3.25],
+  usage: [1.78, 3.25],
   replicas: 2,
   labels: { tier: "gold" },
 };
 
-// The default rule adds 5% to steady CPU and 15% to memory, and skips scale-downs of less than 15%.
+// The default rule adds 8% to steady CPU and 15% to memory. It skips scale-downs of less than 5% of CPU or 15% of memory.
 const services: Service[] = [
   orders,
-  { name: "shop/orders:proxy", requests: [0.5, 0.5], usage: [0.4, 0.40625], replicas: 2 },
-  { name: "shop/search", requests: [1, 2], usage: [1.5, 1.625] }, // needs 1.6 cores, which the agent refuses
-  { name: "lab/warehouse", requests: [8, 32], usage: [2, 10], replicas: 3 }, // needs 2.1 cores and 11.5 GiB; observe-only
-  { name: "bank/ledger", requests: [4, 8], before: [6, 8], usage: [1, 6.5], labels: { tier: "gold" } }, // needs 1.05 cores; cool-down
+  { name: "shop/orders:proxy", requests: [0.5, 0.5], usage: [0.45, 0.40625], replicas: 2 },
+  { name: "shop/search", requests: [1, 2], usage: [1.5, 1.625] }, // needs 1.62 cores, which the agent refuses
+  { name: "lab/warehouse", requests: [8, 32], usage: [2, 10], replicas: 3 }, // needs 2.16 cores and 11.5 GiB; observe-only
+  { name: "bank/ledger", requests: [4, 8], before: [6, 8], usage: [1, 6.5], labels: { tier: "gold" } }, // needs 1.08 cores; cool-down
   { name: "trial/cache", requests: [1, 1], usage: [1.5, 0.8125] }, // its policy allows 1 core
 ];
 

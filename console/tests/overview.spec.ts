@@ -4,18 +4,18 @@ import { addServices, kill, orders, report } from "./fleet";
 test("the overview sums the fleet and its tenants", async ({ page, fleet }) => {
   await page.goto(fleet.url);
   await expect(tile(page, /^Services/)).toContainText("6 1 should scale up, 2 down");
-  await expect(tile(page, /^CPU/)).toContainText("35 → 15");
+  await expect(tile(page, /^CPU/)).toContainText("35 → 15.2");
   await expect(tile(page, /^Memory/)).toContainText("116 GiB → 54.5 GiB");
-  await expect(tile(page, /^Worth/)).toContainText("$932 → $408");
+  await expect(tile(page, /^Worth/)).toContainText("$932 → $413");
   const tenants = table(page, "Tenants");
   await expect(tenants.getByRole("rowheader")).toHaveText(["lab", "shop", "bank", "trial"]);
-  await expect(cells(tenants, "lab")).toHaveText(["1", "96 → 34.5", "30", "24 → 6.3", "6", "$672", "$477"]);
-  await expect(page.getByText(/^The requests are worth 932 USD a month, and would be worth 408/)).toBeVisible();
+  await expect(cells(tenants, "lab")).toHaveText(["1", "96 → 34.5", "30", "24 → 6.48", "6", "$672", "$473"]);
+  await expect(page.getByText(/^The requests are worth 932 USD a month, and would be worth 413/)).toBeVisible();
   await expect(cells(table(page, "Requests"), "Requested")).toHaveText(["35", "116", "$932"]);
   await expect(table(page, "Requests")).toContainText(/for peaks and headroom.*rule: lean/s);
   await expect(card(page, "Needs attention").getByRole("listitem")).toHaveText([
     /Not applied.*shop\/search.*The quota is used up/s,
-    /Too small.*trial\/cache.*needs 1.56 cores.*at most 1 core/s,
+    /Too small.*trial\/cache.*needs 1.62 cores.*at most 1 core/s,
   ]);
   await link(tenants, "bank").click();
   await expect(serviceNames(page)).toHaveText(["bank/ledger"]);

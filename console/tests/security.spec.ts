@@ -78,7 +78,7 @@ test("a scoped token shows only its tenant", async ({ page, server }) => {
   await addFleet(server);
   await page.goto(server.url);
   await signIn(page, token);
-  await expect(tile(page, /^CPU/)).toContainText("4 → 1.05");
+  await expect(tile(page, /^CPU/)).toContainText("4 → 1.08");
   await expect(table(page, "Tenants").getByRole("rowheader")).toHaveText(["bank"]);
   await loaded(page, "Overview");
   await expect(page.getByRole("main")).not.toContainText(/shop\/|lab\/|trial\//);

@@ -7,8 +7,8 @@ test("a service's page shows its sizes, the explanation and the policy", async (
     page.getByText(/^Would lower the memory request from 32Gi to 11.5Gi because it used at most 10Gi, but/).first(),
   ).toBeVisible();
   await expect(tile(page, "Memory request")).toContainText("32 GiB → 11.5 GiB");
-  await expect(tile(page, "CPU request")).toContainText("8 cores → 2.1 cores");
-  await expect(tile(page, "Recommendation")).toContainText("free requests worth $477 a month");
+  await expect(tile(page, "CPU request")).toContainText("8 cores → 2.16 cores");
+  await expect(tile(page, "Recommendation")).toContainText("free requests worth $473 a month");
   await expect(chart(page, "Memory").getByRole("button")).toHaveText([
     "Usage 10 GiB",
     "Recommended 11.5 GiB",
@@ -17,7 +17,7 @@ test("a service's page shows its sizes, the explanation and the policy", async (
   ]);
   await expect(chart(page, "CPU").getByRole("button")).toHaveText([
     "Usage 2 cores",
-    "Recommended 2.1 cores",
+    "Recommended 2.16 cores",
     "Request 8 cores",
     "Limit 16 cores",
   ]);
@@ -105,7 +105,7 @@ test("the snippet has the recommended requests and their limits", async ({ page,
   await expect(page.getByText("Copied")).toBeVisible();
   expect(await page.evaluate(() => navigator.clipboard.readText())).toBe(`resources:
   requests:
-    cpu: 2100m
+    cpu: 2160m
     memory: 11776Mi
   limits:
     cpu: "16"

@@ -8,14 +8,14 @@ test("the list shows sizes and savings, and sidecars under their workload", asyn
   await page.goto(`${fleet.url}#/services`);
   await expect(serviceNames(page)).toHaveText(all);
   const memory = ["32 GiB", "10 GiB", "11.5 GiB −64%"];
-  const cpu = ["8 cores", "2 cores", "2.1 cores −74%"];
+  const cpu = ["8 cores", "2 cores", "2.16 cores −73%"];
   await expect(cells(table(page, "Services"), "lab/warehouse")).toHaveText([
     "Observing",
     "Observe only",
     ...memory,
     ...cpu,
     "3",
-    "$477",
+    "$473",
   ]);
   await page.setViewportSize({ width: 1280, height: 900 });
   await expect(link(page, "Frees requests worth")).toBeInViewport({ ratio: 1 });

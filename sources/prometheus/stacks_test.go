@@ -53,7 +53,7 @@ func TestDefaultSeriesOfMonitoringStacksGiveSafeSizesAndRemedies(t *testing.T) {
 			continue
 		}
 		web := s.evaluate(stack.Name + "/web").GetRecommended()
-		assert.EqualValues(t, 550, web.GetCpuMillis(), stack.Name)
+		assert.EqualValues(t, 540, web.GetCpuMillis(), stack.Name)
 		assert.InDelta(t, 800*mib, web.GetMemoryBytes(), 200*mib, stack.Name)
 		assert.True(t, model.HasReason(s.evaluate(stack.Name+"/killed"), reason.KilledForMemory), stack.Name)
 		db := s.evaluate(stack.Name + "/db")

@@ -61,7 +61,7 @@ template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image
 	s.await(service, current, "list")
 	s.exec(insertUsage+"SELECT ?, toStartOfTenMinutes(now()) - 600 * number, 2, 500, 1000, 0, 2, 5e8, 0, 20 FROM numbers(1000)", service)
 	s.await("4Gi→576Mi", current, "evaluate", service)
-	require.Contains(t, s.run(current, "hold", service), "withdrawn: CPU from 4 cores to 0.55 cores")
+	require.Contains(t, s.run(current, "hold", service), "withdrawn: CPU from 4 cores to 0.54 cores")
 	held := s.recommendation(current, "get", service)
 	require.Equal(t, held.GetCurrent().String(), held.GetTarget().String())
 	s.start(agent, append([]string{"agent"}, inCluster...)...).Await(t, "following the recommendations")
@@ -69,7 +69,7 @@ template: {metadata: {labels: {app: db}}, spec: {containers: [{name: main, image
 	requireSize(t, "4 4Gi 4Gi")
 
 	s.run(current, "release", service)
-	awaitSize("550m 512Mi 4Gi", "550m +512Mi") // The agent says that it resizes in place, so the request follows the day's peak.
+	awaitSize("540m 512Mi 4Gi", "540m +512Mi") // The agent says that it resizes in place, so the request follows the day's peak.
 	require.NotContains(t, s.run(current, "undo", service, "--reason", "too slow"), "No agent")
 	awaitSize("4 4Gi 4Gi", "4 +4Gi")
 	require.NoError(t, server.Signal(os.Kill))

@@ -36,17 +36,19 @@ func history(newest ...int64) *recommender.History {
 }
 
 func TestCPU(t *testing.T) {
+	const steady = "in the last 8 days, 95 % of its peaks were at most 1 core; with 10 % headroom, that is 1.1 cores"
 	for name, test := range map[string]struct {
 		newest []int64
 		has    int64
 		want   int64
 		text   string
 	}{
-		"steady":                  {nil, 4000, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
-		"a burst":                 {[]int64{1000, 3000, 3000, 3000, 3000, 3000}, 1100, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
-		"an hour":                 {[]int64{3000, 2500, 3000, 2000, 3000, 3000}, 1100, 2200, "throughout the last hour it used at least 2 cores; with 10 % headroom, that is 2.2 cores"},
-		"headroom nearly used up": {nil, 1050, 1050, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores; CPU grows only when usage comes closer to the request, so it keeps 1.05 cores"},
-		"headroom used up":        {nil, 999, 1100, "95 % of the time in the last 8 days it used at most 1 core; with 10 % headroom, that is 1.1 cores"},
+		"steady":                  {nil, 4000, 1100, steady},
+		"one high slot":           {[]int64{3000}, 4000, 1100, steady},
+		"a burst that is over":    {[]int64{3000, 3000, 3000, 3000, 3000, 1000}, 1100, 1100, steady},
+		"two high slots":          {[]int64{2000, 3000}, 1100, 2200, "in the last 20 minutes it has twice used at least 2 cores; with 10 % headroom, that is 2.2 cores"},
+		"headroom nearly used up": {nil, 1050, 1050, steady + "; CPU grows only when usage comes closer to the request, so it keeps 1.05 cores"},
+		"half of it used up":      {nil, 1049, 1100, steady},
 		"said to be 0":            {make([]int64, 8*144), 4000, 0, "its CPU usage is reported as 0, which no running service has"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -58,6 +60,28 @@ func TestCPU(t *testing.T) {
 
 			require.Equal(t, test.want, need.Size.CPUMillis)
 			require.Equal(t, test.text, need.Steps[0].Text)
+		})
+	}
+}
+
+func TestRecurringBurstsAreCovered(t *testing.T) {
+	for name, test := range map[string]struct {
+		everySlots int
+		replicas   int32 // during a burst
+		want       int64
+	}{
+		"in every slot":            {1, 1, 3240},
+		"every hour":               {6, 1, 3240},
+		"every four hours":         {24, 1, 1080},
+		"rare, but with many pods": {24, 20, 3240},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := history()
+			for i := 0; i < len(h.Usage); i += test.everySlots {
+				h.Usage[i].CPUPeakMillis, h.Usage[i].CPUReplicas = 3000, test.replicas
+			}
+
+			require.Equal(t, test.want, usagerule.Balanced(rule.Memory).Need(h).Size.CPUMillis)
 		})
 	}
 }

@@ -66,7 +66,7 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, proto.Equal(r.GetBaseline(), r.GetSimulated()))
 		require.Equal(t, s.hour.Add(-day), r.GetStartTime().AsTime())
-		require.EqualValues(t, 1050, r.GetSizes()[len(r.GetSizes())-1].GetSize().GetCpuMillis())
+		require.EqualValues(t, 1080, r.GetSizes()[len(r.GetSizes())-1].GetSize().GetCpuMillis())
 	})
 	t.Run("errors", func(t *testing.T) {
 		for _, c := range []struct {

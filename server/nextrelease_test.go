@@ -46,7 +46,7 @@ func TestScaleDownThatMayNotRestartIsLeftToTheNextRelease(t *testing.T) {
 		usedBytes := int64(3 << 30)
 		renewUsage := func() {
 			for i := range services {
-				tables.SetUsage(fmt.Sprint("prod/", i), 830, usedBytes)
+				tables.SetUsage(fmt.Sprint("prod/", i), 900, usedBytes) // The request of CPU fits this usage.
 			}
 		}
 		for i := range services {

@@ -89,13 +89,13 @@ func TestSmallServicesShrinkButNeverGrowWithoutNeed(t *testing.T) {
 		s.SetSize("prod/small", size.Size{CPUMillis: 200, MemoryBytes: 512 << 20, Replicas: 3}, nil)
 		s.SetUsage("prod/small", 20, 60<<20)
 		advice := s.Evaluate(t, "prod/small").GetRecommended()
-		require.EqualValues(t, 50, advice.GetCpuMillis())
+		require.EqualValues(t, 30, advice.GetCpuMillis())
 		require.EqualValues(t, 128<<20, advice.GetMemoryBytes())
 
 		s.SetSize("prod/tiny", size.Size{CPUMillis: 20, MemoryBytes: 32 << 20, Replicas: 3}, nil)
 		s.SetUsage("prod/tiny", 5, 20<<20)
 		advice = s.Evaluate(t, "prod/tiny").GetRecommended()
-		require.EqualValues(t, 20, advice.GetCpuMillis())
+		require.EqualValues(t, 10, advice.GetCpuMillis())
 		require.EqualValues(t, 32<<20, advice.GetMemoryBytes())
 	})
 }

@@ -85,7 +85,7 @@ func TestSurgeGetsCPUAndGivesItBack(t *testing.T) {
 	testenv.Concurrent(t)
 	for name, test := range map[string]struct{ limit, request, usual, shortMinutes int64 }{
 		"with its request": {1250, 5000, 1250, 1},
-		"the limit alone":  {2500, 1050, 1050, 30},
+		"the limit alone":  {2500, 1080, 1080, 15}, // The request follows after two high peaks.
 	} {
 		t.Run(name, func(t *testing.T) {
 			contender := backtest.ByPolicy("default", nil, func(*backtest.Service) *recommender.Policy { return policy.Default().ForMain("", "", nil) })

@@ -61,7 +61,7 @@ func TestChosenPolicyStaysWithinTheBoundsForTeams(t *testing.T) {
 		"large fixed sizes":          {"", `catalogue: [{cpu: 8, memory: 64Gi}]`, `catalogue=\[\]`, policy.TeamInvalid},
 		"large steps":                {"", `step: {memory: 64Gi}`, `step.memory=64Mi`, policy.TeamInvalid},
 		"a rule that does not fit":   {`memory_per_core: 4Gi`, `rule: live`, `rule.usage`, policy.TeamInvalid},
-		"one parameter":              {`rule: lean`, `rule: {usage: {cpu_headroom: 50%}}`, `percentile=90%.*cpu_headroom=50%`, policy.TeamApplied},
+		"one parameter":              {`rule: lean`, `rule: {usage: {cpu_headroom: 50%}}`, `percentile=80%.*cpu_headroom=50%`, policy.TeamApplied},
 		"a monthly peak":             {`rule: {usage: {memory_window: 35d}}`, `rule: live`, `rule.live.memory_window=35d`, policy.TeamApplied},
 		"another kind of boost":      {`startup_boost: {cpu: 2}`, `startup_boost: {factor: 3}`, `factor=3 startup_boost.cpu=0`, policy.TeamApplied},
 		"an empty list":              {`lower_hours: [{days: [sun]}]`, `lower_hours: []`, `lower_hours=\[\]`, policy.TeamApplied},

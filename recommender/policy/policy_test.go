@@ -62,8 +62,8 @@ func TestExampleSaysWhatHoldsAnyway(t *testing.T) {
 		require.NoError(t, err, name)
 		require.False(t, set.Hold)
 		want := *policy.Default().ForMain("a/b", "", nil)
-		if content != policy.Example { // A step that is given applies to every rule.
-			want.FineStep = size.Size{}
+		if content != policy.Example { // A step or a smallest change that is given applies to every rule and resource.
+			want.FineStep, want.FineMinChange = size.Size{}, 0
 		}
 		require.Equal(t, &want, set.ForMain("a/b", "", nil), name)
 	}
@@ -75,6 +75,18 @@ func TestRequestsThatFollowTheLoadHaveFineStepsUnlessTheFileHasItsOwn(t *testing
 	require.Contains(t, set.ExplainMain("a/b", "", nil), policy.Value{Field: "step.cpu", Value: "5m", Source: "built in"})
 	require.Contains(t, set.ExplainMain("own/b", "", nil), policy.Value{Field: "step.cpu", Value: "100m", Source: "policy, line 2"})
 	require.Contains(t, set.ExplainMain("own/b", "", nil), policy.Value{Field: "step.memory", Value: "16Mi", Source: "built in"})
+}
+
+func TestCPUInPlaceFallsByFivePercentUnlessTheFileSetsASmallestScaleDown(t *testing.T) {
+	for fields, want := range map[string]float64{
+		"min_change: {up: 10%}": 0.05, "min_change: {down: 15%}": 0, "min_change: 10%": 0,
+	} {
+		for _, file := range []string{"defaults: {" + fields + "}", "policies: [{name: own, services: a/*, " + fields + "}]"} {
+			set, err := policy.Parse("policy.yaml", []byte(file), "")
+			require.NoError(t, err)
+			require.InDelta(t, want, set.ForMain("a/b", "", nil).FineMinChange, 0, file)
+		}
+	}
 }
 
 func TestBuiltInMaximumIsSoftAndYieldsToAMinimum(t *testing.T) {

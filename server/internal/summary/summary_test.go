@@ -39,9 +39,10 @@ func TestSpikeOfCPURaisesNeitherThePeakNorTheMean(t *testing.T) {
 }
 
 func TestTimeWithoutReplicasCountsAsNoUsage(t *testing.T) {
+	awake, asleep := size.Size{CPUMillis: 500, MemoryBytes: 100, Replicas: 1}, size.Size{CPUMillis: 500, MemoryBytes: 100}
 	usage := summary.UsageOf(&recommender.History{
 		Now:     time.Unix(2400, 0),
-		Changes: []recommender.Change{{Time: time.Unix(0, 0), Size: size.Size{Replicas: 1}}, {Time: time.Unix(590, 0)}},
+		Changes: []recommender.Change{{Time: time.Unix(0, 0), Size: awake}, {Time: time.Unix(590, 0), Size: asleep}},
 		Usage:   []recommender.Slot{{CPUReplicas: 1, CPUMillis: 400, MemoryReplicas: 1, MemoryBytes: 80}},
 	}, nil, 0)
 	require.Equal(t, savings.Amount{CPUMillis: 100, MemoryBytes: 20}, usage.Mean)

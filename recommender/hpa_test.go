@@ -314,7 +314,7 @@ func TestStartsThatWouldFeedTheAutoscalerKeepTheRequest(t *testing.T) {
 		w := newWeb(t, onCPU(60, 3, 10), 2000, flat(600))
 		w.run(8 * day)
 		rollout := &w.Usage[100]
-		rollout.Starting, rollout.CPUReplicas, rollout.CPUTotalMillis, rollout.CPUPeakMillis = true, 6, 1200, 200+extra
+		rollout.Starting, rollout.CPUReplicas, rollout.CPUTotalMillis, rollout.CPUPeakMillis = true, 6, 600, 200+extra
 		require.InDelta(t, max(least, 450), w.decide().Target.CPUMillis, 100, extra)
 	}
 }

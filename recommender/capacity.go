@@ -247,22 +247,10 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 		limit := cmp.Or(d.pinnedLimit(r, requests.Get(r)), limits.Get(r))
 		limits.Set(r, max(limit, d.restoredLimit(r, requests.Get(r))))
 	}
-	limits.Set(size.Memory, d.roundScaledLimit(size.Memory, limits.MemoryBytes))
+	if d.history.hasLimitAboveRequest(size.Memory) && limits.MemoryBytes != d.CurrentLimits.MemoryBytes {
+		limits.Set(size.Memory, ceilDiv(limits.MemoryBytes, 1<<20)<<20) // a ratio gives odd numbers of bytes
+	}
 	return limits
-}
-
-// roundScaledLimit rounds a new memory limit above the request up to whole MiB, because a ratio gives odd numbers of bytes. A floor's
-// request has to be computed from the rounded limit too. Otherwise each rounding would change the ratio, and allow another tiny scale-down.
-func (f *facts) roundScaledLimit(r size.Resource, limit int64) int64 {
-	current := f.history.Limits.Get(r)
-	if r != size.Memory || !f.history.hasLimitAboveRequest(r) {
-		return limit
-	}
-	rounded := ceilDiv(limit, 1<<20) << 20
-	if limit <= current {
-		return min(rounded, current) // Rounding causes no raise.
-	}
-	return rounded
 }
 
 // keptLimit returns the limit for a new request, where the limit is sized apart from the request. The limit stays as it is, unless a floor

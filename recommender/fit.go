@@ -76,7 +76,9 @@ func (p *Policy) fit(need, current size.Size, within sizeRange) size.Size {
 		pair, ok = p.fitRatio(need, within)
 	}
 	isNeedlessRaise := covers(current, need) && covers(pair, current)
-	if !ok || (within.includes(current) && isNeedlessRaise) {
+	// If no pair within the range covers the need, the service does not get one that covers less of it than its own size does.
+	isNoBetter := !covers(pair, need) && covers(current, smaller(pair, need))
+	if !ok || (within.includes(current) && (isNeedlessRaise || isNoBetter)) {
 		pair = current
 	}
 	fitted.CPUMillis, fitted.MemoryBytes = pair.CPUMillis, pair.MemoryBytes
@@ -198,6 +200,14 @@ func covers(have, need size.Size) bool {
 func larger(a, b size.Size) size.Size {
 	for _, r := range size.Resources {
 		a.Set(r, max(a.Get(r), b.Get(r)))
+	}
+	return a
+}
+
+// smaller returns the smaller amount of each resource.
+func smaller(a, b size.Size) size.Size {
+	for _, r := range size.Resources {
+		a.Set(r, min(a.Get(r), b.Get(r)))
 	}
 	return a
 }

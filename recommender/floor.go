@@ -151,7 +151,11 @@ func (f *facts) resolve(floor Floor) Floor {
 		floor.request = floor.Amount
 	case !f.keepsLimit(r):
 		// The limit moves with the request.
-		floor.request = f.requestFor(r, f.roundScaledLimit(r, floor.Amount))
+		floor.request = f.requestFor(r, floor.Amount)
+		// Such a limit is rounded up, which changes the ratio a little. Each change would allow another tiny scale-down, without end.
+		if h.hasLimitAboveRequest(r) && nearly(floor.Amount, h.capacity(r)) {
+			floor.request = max(floor.request, h.Current.Get(r))
+		}
 	case !f.asksForMore(&floor): // The limit satisfies it, whatever the request.
 	case floor.Temporary: // A temporary limit can rise without its request.
 		floor.request = h.Current.Get(r)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tidemark-project/tidemark/recommender"
 	"github.com/tidemark-project/tidemark/recommender/policy"
+	"github.com/tidemark-project/tidemark/recommender/reason"
 	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
@@ -65,7 +66,7 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 			p.MaxChange, p.Modes, p.CoolDown, p.LowerHours = recommender.Directions[float64]{}, recommender.Modes{}, recommender.Directions[time.Duration]{}, nil
 		}
 		// Clocks differ, so a signal in the two minutes after a raise is taken for its cause, and tells who has made it.
-		if earliest := h.Changes[len(h.Changes)-1].Time.Add(2 * time.Minute); h.Now.Before(earliest) {
+		if earliest := h.Changes[len(h.Changes)-1].Time.Add(2*time.Minute + time.Second); h.Now.Before(earliest) {
 			h.Now = earliest
 		}
 		before := recommender.Decide(p, h)
@@ -168,7 +169,11 @@ func TestListedFloorsAreTrueOfTheAnswer(t *testing.T) {
 				require.True(t, floor.End.IsZero() || isRecentLoad || !d.Expires.IsZero() && !d.Expires.After(floor.End), "%+v", d)
 			}
 			if first := deciding(d, r); first.Decides && first.Limit == floor.Limit && !setsLimitAlone(d, floor, first) {
-				require.LessOrEqual(t, floor.Amount, first.Amount, "%+v", d)
+				most := first.Amount
+				if r == size.Memory && reason.Risk(first.Cause.Code) != "" { // Harm is named as the cause of the size that it was rounded up to.
+					most = max(most, h.Current.MemoryBytes)
+				}
+				require.LessOrEqual(t, floor.Amount, most, "%+v", d)
 			}
 		}
 		for _, r := range size.Resources {

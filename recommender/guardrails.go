@@ -319,8 +319,16 @@ func (d *draft) limitToMaxChange(target size.Size) size.Size {
 		return target
 	}
 	// If the policy couples CPU and memory, no allowed size may lie between the current one and the goal. Then take the next size that
-	// covers the goal, or else make the whole change.
-	for _, within := range []sizeRange{near, d.policy.bounds()} {
+	// covers the goal, or else make the whole change. A resource that the whole change leaves alone stays in a part too, because no guardrail
+	// has checked it.
+	wide := d.policy.bounds()
+	for _, r := range size.Resources {
+		if current := d.Current.Get(r); target.Get(r) == current {
+			wide.low.Set(r, current)
+			wide.high.Set(r, current)
+		}
+	}
+	for _, within := range []sizeRange{near, wide} {
 		part := d.policy.fit(goal, d.Current, within)
 		part.Replicas = goal.Replicas
 		if part.CPUMillis != d.Current.CPUMillis || part.MemoryBytes != d.Current.MemoryBytes {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/tidemark-project/tidemark/recommender/size"
 )
 
 // This file gives rules the CPU load of a service. Load is the usage from which a size for days may be chosen. A program often uses much
@@ -105,9 +107,6 @@ func (p Peaks) Percentile(share float64) int64 {
 // for shortages, which have a cap. So the result is 0 if the limit moves with the request. Otherwise it stays so low that it is below the
 // limit with the headroom that the caller adds.
 func (h *History) PresentCPUPeak(headroom float64) int64 {
-	if h.movesCPULimit {
-		return 0
-	}
 	var before, latest int64
 	// The slot that has just begun may not be stored yet, so the last two may be any of the last three.
 	for slot := range h.slotsOfLoad(h.Usage, h.Now.Add(-3*SlotLength)) {
@@ -116,10 +115,14 @@ func (h *History) PresentCPUPeak(headroom float64) int64 {
 		}
 		before, latest = latest, slot.cpuPeak()
 	}
-	if limit := h.Limits.CPUMillis; limit > 0 {
-		return min(before, latest, int64(atLimitFrom*float64(limit)/(1+headroom)))
+	switch present, limit := min(before, latest), h.Limits.CPUMillis; {
+	case h.movesCPULimit && present <= times(atLimitTo, h.capacity(size.CPU)): // Usage above an assumed limit shows that there is none.
+		return 0
+	case limit > 0:
+		return min(present, int64(atLimitFrom*float64(limit)/(1+headroom)))
+	default:
+		return present
 	}
-	return min(before, latest)
 }
 
 // slotsOfLoad yields those slots since a time that show the CPU load. It leaves out those in which the whole service was busy starting, and

@@ -303,16 +303,7 @@ func (f *facts) limitObjectingFloor(floor Floor) Floor {
 // The purpose is that a pin of 1100Mi is not rounded up to the policy's next step. Policy.fit rounds every amount except the one that it is
 // given as the current size, so the caller passes the result as that size. If a floor keeps a resource above its pin, the amount in s
 // stays, because that amount must not be rounded either.
-//
-// A policy that couples CPU and memory rounds every pin. A revert is the exception, because it goes back to a pair that the service has had.
-// The next size of a catalogue could be several times as large.
 func (d *draft) withPinnedAmounts(s size.Size) size.Size {
-	if r := slices.IndexFunc([]size.Resource{size.CPU, size.Memory}, d.isReverting); r >= 0 && d.policy.coupled() {
-		before := d.overridePeriods[r].sizeBefore(d.history)
-		if covers(before, d.Need) && d.policy.bounds().includes(before) {
-			s.CPUMillis, s.MemoryBytes = before.CPUMillis, before.MemoryBytes
-		}
-	}
 	for _, r := range size.Resources {
 		needsWholeCores := r == size.CPU && d.history.Pods.PinnedCores
 		needsRounding := d.policy.coupled() || needsWholeCores

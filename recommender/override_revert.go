@@ -322,7 +322,8 @@ func (f *facts) isOver(period *overridePeriod) bool {
 	if r == size.CPU && f.followsLoad(r) && !f.hasTeamMinimumEnded(r) {
 		return false // A request that follows the load has no fixed earlier amount to return to.
 	}
-	if current > period.before.Request && f.policy.roundUp(r, f.overrideAmount(r)) >= current {
+	asked := max(f.overrideAmount(r), f.policy.Min.Get(r))
+	if asked > 0 && current > period.before.Request && f.policy.roundUp(r, asked) >= current {
 		return false // Another pin or minimum still asks for the current amount.
 	}
 	hasNoNearerSize := f.policy.coupled() && f.policy.roundUp(r, period.before.Request) == current
@@ -394,6 +395,26 @@ func (f *facts) newRevertPin(period *overridePeriod, least int64) *Pin {
 	}
 	pin.Reason = fmt.Sprintf("%s, and before %s it had %s", f.describeEnd(r), Date(period.begin), Amount(r, period.before.Request))
 	return pin
+}
+
+// withRevertedPair replaces CPU and memory by the pair from before an override, if the policy couples them and that pair is still enough.
+// Such a policy would round the revert otherwise, and the next size of a catalogue can be several times as large.
+func (d *draft) withRevertedPair(fitted size.Size) size.Size {
+	pair := []size.Resource{size.CPU, size.Memory}
+	i := slices.IndexFunc(pair, d.isReverting)
+	if i < 0 || !d.policy.coupled() {
+		return fitted
+	}
+	before := d.overridePeriods[pair[i]].sizeBefore(d.history)
+	if !covers(before, smaller(d.Need, fitted)) || !d.policy.bounds().includes(before) {
+		return fitted
+	}
+	// A resource that is not reverted may have been changed for another reason since.
+	if slices.ContainsFunc(pair, func(r size.Resource) bool { return !d.isReverting(r) && before.Get(r) != d.Current.Get(r) }) {
+		return fitted
+	}
+	fitted.CPUMillis, fitted.MemoryBytes = before.CPUMillis, before.MemoryBytes
+	return fitted
 }
 
 // describeEnd returns a sentence that says which override of a resource has ended.

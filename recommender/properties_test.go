@@ -360,30 +360,43 @@ func TestAskedAgainTheAnswerStays(t *testing.T) {
 		applyTarget(h, d)
 
 		again := recommender.Decide(p, h)
-		if takesSecondStep(h, d, again) {
+		var taken []furtherStep
+		for d.Target != again.Target {
+			steps := slices.DeleteFunc(furtherSteps(h, d, again), func(step furtherStep) bool { return slices.Contains(taken, step) })
+			require.NotEmpty(t, steps, "%+v\n%+v", d, again)
+			taken = append(taken, steps[0])
 			applyTarget(h, again)
 			d, again = again, recommender.Decide(p, h)
 		}
-		require.Equal(t, d.Target, again.Target, "%+v\n%+v", d, again)
 	})
 }
 
-// takesSecondStep reports whether a decision may be followed by one more change, and then by no further one. The history is that after the
-// first decision.
-func takesSecondStep(h *recommender.History, first, second recommender.Decision) bool {
+// furtherStep is a reason why one change may be followed by another although nothing has happened. Each allows one more change.
+type furtherStep string
+
+// furtherSteps returns why the second decision may change the service again. The history is that after the first decision.
+func furtherSteps(h *recommender.History, first, second recommender.Decision) (steps []furtherStep) {
+	if reverts(first) || reverts(second) {
+		steps = append(steps, "the revert of an override is a step of its own")
+	}
 	// Incidents, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for example, a
 	// service gets more.
 	isJudgedAnew := len(h.Incidents)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes
 	getsMore := first.Target.MemoryBytes != first.Current.MemoryBytes && second.Target.MemoryBytes > first.Target.MemoryBytes
-	// A higher CPU limit takes its request up in proportion, for agents that set only requests. The limit then stays without that request.
-	hasRaisedLimit := first.TargetLimits.CPUMillis > first.CurrentLimits.CPUMillis && second.TargetLimits.CPUMillis == first.TargetLimits.CPUMillis
-	lowersRequest := second.Target.CPUMillis < first.Target.CPUMillis
-	switch {
-	case isJudgedAnew && getsMore, hasRaisedLimit && lowersRequest:
-		return true
-	default:
-		return reverts(first) || reverts(second) // The revert of an override is a step of its own.
+	// Some agents set only requests, and scale the limit with them. So a higher limit takes its request up in proportion, and a request that
+	// equals its limit first falls only as far as that limit could. The limit then stays without that request.
+	lowersOnlyRequest := func(r size.Resource) bool {
+		before, limit := first.CurrentLimits.Get(r), first.TargetLimits.Get(r)
+		isApart := limit > first.Target.Get(r) && (limit > before || before == first.Current.Get(r))
+		return isApart && second.TargetLimits.Get(r) == limit && second.Target.Get(r) < first.Target.Get(r)
 	}
+	if isJudgedAnew && getsMore {
+		steps = append(steps, "memory is judged anew")
+	}
+	if lowersOnlyRequest(size.CPU) || lowersOnlyRequest(size.Memory) {
+		steps = append(steps, "the request leaves its limit")
+	}
+	return steps
 }
 
 // applyTarget gives a service its target, and lets a minute pass.

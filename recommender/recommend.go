@@ -43,7 +43,7 @@ func (d *draft) fitNeed() {
 	if d.Need.CPUMillis <= d.lastingCPU.RequestMillis {
 		unrounded = d.lastingSize()
 	}
-	d.Recommended = d.policyForNeed().fit(d.Need, d.withPinnedAmounts(unrounded), allowed)
+	d.Recommended = d.withRevertedPair(d.policyForNeed().fit(d.Need, d.withPinnedAmounts(unrounded), allowed))
 	small := d.smallChanges(allowed)
 	least := d.leastForMemoryPerCore(small, allowed)
 	for _, r := range size.Resources {
@@ -219,7 +219,8 @@ func (d *draft) overrideCause(r size.Resource) string {
 	// If the policy couples CPU and memory, a pin or a minimum for one of them is also the cause of the change of the other.
 	moving := d.policy.movingWith(r)
 	// A pin or a minimum has ended, and the resource returns to its earlier amount.
-	if i := slices.IndexFunc(moving, d.isReverting); i >= 0 && !d.isUrgent(r) {
+	hasOwnCause := d.isUrgent(r) || (d.exactPin(r) != nil && !d.isReverting(r))
+	if i := slices.IndexFunc(moving, d.isReverting); i >= 0 && !hasOwnCause {
 		return d.endCode(moving[i])
 	}
 	if !d.raises(r) {

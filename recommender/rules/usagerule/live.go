@@ -76,7 +76,7 @@ func (r Live) needCPU(h *recommender.History, need *recommender.Need) {
 	expected := int64(math.Ceil(load))
 	need.Set(size.CPU, expected, fmt.Sprintf("in the last %s it used at most %s, and it is expected to use %s",
 		window, recommender.Cores(peak), recommender.Cores(expected)),
-		recommender.Value{Name: "used_cpu_millis", Value: float64(peak)})
+		recommender.Value{Name: "used_cpu_millis", Value: float64(min(peak, expected))})
 	target := float64(addHeadroom(need, size.CPU, withNoise(r.CPUHeadroom, noiseWeight*noiseOf(today))))
 	if current := float64(h.Current.CPUMillis); current != target && stayFrom*target <= current && current <= stayTo*target {
 		need.Set(size.CPU, h.Current.CPUMillis, "the request is close enough to that, so it keeps "+recommender.Amount(size.CPU, h.Current.CPUMillis))

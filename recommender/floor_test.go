@@ -87,7 +87,7 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 					require.GreaterOrEqual(t, after.Target.Get(r), needed, "%s: %+v\n%+v", sign, before, after)
 					continue
 				}
-				if most := p.Max.Get(r); most > 0 && most < before.Target.Get(r) && after.Target.Get(r) == most {
+				if most := largest(p).Get(r); most < before.Target.Get(r) && after.Target.Get(r) >= most {
 					continue // It gets the maximum that somebody has chosen, for which it had only been waiting.
 				}
 				require.GreaterOrEqual(t, after.Target.Get(r), before.Target.Get(r), "%s: %+v\n%+v", sign, before, after)

@@ -276,6 +276,9 @@ func (d *draft) withRaiseThatSuitsAutoscaler(target size.Size) size.Size {
 	}
 	allowed := d.policy.bounds()
 	allowed.high.CPUMillis = min(d.Recommended.CPUMillis, d.ownersCPU().RequestMillis)
+	if d.policy.coupled() {
+		allowed.low = larger(allowed.low, d.Current) // The pair may take nothing away.
+	}
 	part := d.policy.fit(need, d.Current, allowed)
 	if part.CPUMillis <= d.Current.CPUMillis || !allowed.contains(size.CPU, part.CPUMillis) {
 		return target

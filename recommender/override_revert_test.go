@@ -99,6 +99,9 @@ func drawServiceAtRest(t *rapid.T) *container {
 	p.MinHours, p.Modes, p.Max, p.Central = nil, recommender.Modes{}, size.Size{}, nil
 	p.Rule = rules[rapid.SampledFrom([]string{"usage", "balanced", "two_window", "threshold"}).Draw(t, "rule that does not follow the load")]
 	p.MaxChange, p.CoolDown, p.LowerHours = recommender.Directions[float64]{}, recommender.Directions[time.Duration]{}, nil
+	if isCoupled(p) { // Otherwise it may rest on a size that the policy lacks, which any change would leave for good.
+		p.MinChange = recommender.Directions[float64]{}
+	}
 	h.Pins, h.Releases, h.Autoscaler = nil, nil, recommender.Autoscaler{} // A rollback is an override that ends, too.
 	for i := range h.Changes {
 		c := &h.Changes[i]
@@ -109,23 +112,30 @@ func drawServiceAtRest(t *rapid.T) *container {
 	load := recommender.Slot{
 		CPUMillis: c.Current.CPUMillis / rapid.Int64Range(2, 4).Draw(t, "CPU by usage"), ThrottlingKnown: last.ThrottlingKnown,
 		MemoryBytes: c.Current.MemoryBytes / rapid.Int64Range(2, 4).Draw(t, "memory by usage"), CacheKnown: last.CacheKnown,
-		CPUReplicas: int32(c.Current.Replicas), MemoryReplicas: int32(c.Current.Replicas), Start: last.Start,
+		Start: last.Start,
 	}
 	load.CPUTotalMillis = load.CPUMillis
 	c.Usage = []recommender.Slot{load}
-	c.idle(9 * day)
+	c.idleWithAllReplicas(9 * day)
 	c.followUntilAtRest()
 	return c
 }
 
-// followUntilAtRest applies the targets, one in each hour, until there is none left.
+// followUntilAtRest applies the targets, one in four hours, until there is none left.
 func (c *container) followUntilAtRest() {
 	for range 8 {
 		if d := c.follow(); !d.Changes() {
 			return
 		}
-		c.idle(time.Hour)
+		c.idleWithAllReplicas(4 * time.Hour)
 	}
+}
+
+// idleWithAllReplicas is idle for a service whose present replicas all report their usage.
+func (c *container) idleWithAllReplicas(length time.Duration) {
+	last := &c.Usage[len(c.Usage)-1]
+	last.CPUReplicas, last.MemoryReplicas = int32(c.Current.Replicas), int32(c.Current.Replicas)
+	c.idle(length)
 }
 
 func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
@@ -150,7 +160,7 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 
 		with.follow()
 		for _, c := range []*container{with, without} {
-			c.idle(3 * time.Hour)
+			c.idleWithAllReplicas(3 * time.Hour)
 			c.followUntilAtRest()
 		}
 

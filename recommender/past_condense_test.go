@@ -71,6 +71,7 @@ func (p restlessPast) changes(random *rand.Rand, around recommender.Change, now 
 func TestCondensedChangesLeadToTheSameDecision(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
+		p.MinHours = nil // Condense does not know the policy, by whose hours the author of a raise without a stored target is guessed.
 		flag := func(name string) bool { return rapid.Bool().Draw(t, name) }
 		past := restlessPast{
 			cpu: flag("CPU changes"), limit: flag("with its limit"), replicas: flag("replicas change"), sleep: flag("it sleeps"),

@@ -379,6 +379,9 @@ func furtherSteps(h *recommender.History, first, second recommender.Decision) (s
 	if reverts(first) || reverts(second) {
 		steps = append(steps, "the revert of an override is a step of its own")
 	}
+	if first.Adjustments[size.CPU].Cause == reason.CPUGivenBack && second.Target.CPUMillis < first.Target.CPUMillis {
+		steps = append(steps, "lasting CPU falls only after temporary CPU has gone")
+	}
 	// Incidents, and usage above the request, are judged by the present size. Back at a size at which it has just thrashed, for example, a
 	// service gets more.
 	isJudgedAnew := len(h.Incidents)+len(h.NearLimit)+len(h.Settings) > 0 || h.Limits.MemoryBytes > h.Current.MemoryBytes

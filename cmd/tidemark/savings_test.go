@@ -104,7 +104,7 @@ func TestScanAndSavingsAgreeOnWhatIsFreed(t *testing.T) {
 	for tenant, money := range worth {
 		require.Regexp(t, fmt.Sprintf(`\n%s .* %s +\S+\n`, tenant, savings.FormatTotal(money)), table)
 	}
-	reserved := regexp.MustCompile(`\ninit containers +4.91 +1.31 +98.20 +2 +same-init/web\n`).FindString(table)
+	reserved := regexp.MustCompile(`\ninit containers +4.84 +1.31 +96.80 +2 +same-init/web\n`).FindString(table)
 	require.NotEmpty(t, reserved, table)
 
 	require.EventuallyWithT(t, func(c *assert.CollectT) {

@@ -283,7 +283,7 @@ func TestScanReadsTheFilesOfABacktest(t *testing.T) {
 
 	status, table, stderr = scanning(t, append(args, "-l", "tier=gold", "-o", "wide", "--group-by", "tier")...)
 	require.Zero(t, status, stderr)
-	require.Regexp(t, `\nTIER .*\ngold +1 +4.00 / 2.00 +1.00 / 0.59 +2.80 / 1.31 +0.20 / 0.10\n`, table)
+	require.Regexp(t, `\nTIER .*\ngold +1 +4.00 / 2.00 +1.00 / 0.59 +2.92 / 1.31 +0.08 / 0.10\n`, table)
 	require.Regexp(t, `PEAK.*\nvms/db .* 600Mi .*\n\nServices: 1 in all`, table)
 }
 

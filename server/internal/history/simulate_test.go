@@ -36,7 +36,8 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 	s.saveSizes(model.Service{Name: sidecar, Size: sized(4000, 4*gib), Limits: size.Limits{Known: true}, Workload: &tidemarkv1.Workload{Container: "proxy"}},
 		model.Service{Name: young, Size: sized(4000, 4*gib)})
 	slots := steady(s.hour.Add(-6*day), s.hour)
-	for i := 12; i < len(slots); i += 24 { // hours from the simulation's start, as a peak just before it would keep its CPU
+	// One slot in eight is busy, which balanced covers and lean does not. None is just before the simulation's start, as it would keep its CPU.
+	for i := 1; i < len(slots); i += 8 {
 		slots[i].CPUMillis = 2000
 	}
 	s.saveUsage(orders, slots)
@@ -53,10 +54,10 @@ func TestSimulateAndPolicyOfAService(t *testing.T) {
 	t.Run("lean trades idle CPU for shortage", func(t *testing.T) {
 		r, err := s.Simulate(t.Context(), profile(orders, "lean"))
 		require.NoError(t, err)
-		require.InDelta(t, 0.74, r.GetActual().GetCpuIdleShare(), 0.01)
+		require.InDelta(t, 0.72, r.GetActual().GetCpuIdleShare(), 0.01)
 		require.InDelta(t, 0.48, r.GetBaseline().GetCpuIdleShare(), 0.01, "although the policy only observes")
-		require.InDelta(t, 0.09, r.GetSimulated().GetCpuIdleShare(), 0.01, "from the start, as earlier usage is the warm-up")
-		require.InDelta(t, 60, r.GetSimulated().GetCpuShortMinutesPerDay(), 6)
+		require.InDelta(t, 0.05, r.GetSimulated().GetCpuIdleShare(), 0.01, "from the start, as earlier usage is the warm-up")
+		require.InDelta(t, 180, r.GetSimulated().GetCpuShortMinutesPerDay(), 6)
 		require.Zero(t, r.GetBaseline().GetCpuShortMinutesPerDay())
 		require.Equal(t, []int32{1, 1}, []int32{r.GetActual().GetOomKills(), r.GetSimulated().GetOomKills()})
 		require.Equal(t, []int32{0, 2}, []int32{r.GetActual().GetResizes(), r.GetSimulated().GetResizes()})

@@ -139,14 +139,15 @@ func TestReturnToAnOldTargetIsAPersons(t *testing.T) {
 	s.add("shop/db")
 	s.follow("shop/db")
 	ours := model.SizeFromAPI(s.get("shop/db").GetCurrent())
-	s.resize("shop/db", size.Size{CPUMillis: ours.CPUMillis - 50, MemoryBytes: ours.MemoryBytes - 64<<20, Replicas: 1}, size.Limits{})
+	// This size still fits, so no new target asks for the return.
+	s.resize("shop/db", size.Size{CPUMillis: ours.CPUMillis - 10, MemoryBytes: ours.MemoryBytes - 64<<20, Replicas: 1}, size.Limits{})
 	s.resize("shop/db", ours, size.Limits{})
 	_, err := s.Client.Undo(t.Context(), &tidemarkv1.UndoRequest{Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}})
 	require.ErrorContains(t, err, "was resized or pinned since")
 
 	// A later target that goes the same way as an earlier change does not explain it.
 	_, err = s.Client.Pin(t.Context(), &tidemarkv1.PinRequest{
-		Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}, Size: &tidemarkv1.Size{CpuMillis: int32(ours.CPUMillis - 50)}, Force: true,
+		Terms: &tidemarkv1.OverrideTerms{Services: "shop/db"}, Size: &tidemarkv1.Size{CpuMillis: int32(ours.CPUMillis - 10)}, Force: true,
 	})
 	require.NoError(t, err)
 	history, err := s.Client.GetHistory(t.Context(), &tidemarkv1.GetHistoryRequest{Service: "shop/db"})

@@ -99,6 +99,7 @@ func TestBacktestAndServerGiveTheSameSizesForTheSameSamples(t *testing.T) {
 			service := noisy(fmt.Sprint(tenant, "/", i), random, now, times.length, times.step)
 			var shortages []recommender.Incident
 			track := backtest.Play(service, func(h *recommender.History) size.Size {
+				h.HasInPlaceAgent = false // A replay assumes such an agent, but this server has none.
 				decision := recommender.Decide(policyOf(service), h)
 				if h.Now.Equal(now) {
 					needed[service.Name], shortages = decision.Need, h.Incidents

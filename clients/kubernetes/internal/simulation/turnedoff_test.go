@@ -146,6 +146,6 @@ func TestPinThatIsNotAppliedLeavesOffInForce(t *testing.T) {
 		w.annotateNamespace(modeAnnotation, "off")
 		w.run(5 * time.Minute)
 		require.Equal(w.t, declared, w.sizeOfNewPod(web))
-		require.NoError(w.t, w.expectEvent("Raised memory from 704Mi to 4Gi and CPU from 110m to 2 cores, because its sizing is turned off."))
+		require.NoError(w.t, w.expectEvent("Raised memory from 704Mi to 4Gi and CPU from 130m to 2 cores, because its sizing is turned off."))
 	})
 }

@@ -117,9 +117,20 @@ func (f *facts) cpuLimitMayFall() bool {
 	return f.showsCPULimit
 }
 
-// HasData reports whether the service is the main container of pods with data, such as a database. The answer is valid only while Decide
-// runs.
-func (h *History) HasData() bool { return h.hasData }
+// NeedsCPUHeadroom reports whether usage should stay well below the CPU request. The answer is valid only while Decide runs.
+func (h *History) NeedsCPUHeadroom() bool { return h.needsCPUHeadroom }
+
+// needsCPUHeadroom reports whether a CPU request that only just covers the usage would do harm.
+func (f *facts) needsCPUHeadroom() bool {
+	h := f.history
+	if h.Pods.Stateful && !f.policy.ForSidecar {
+		return true // Others wait for a database, and it is hard to move when its node is busy.
+	}
+	// Where throttling is not measured, usage near the limit is taken for a shortage, and doubles the CPU. A limit that equals the request,
+	// or may do so, has to stay clear of the ordinary load.
+	isMeasured := len(h.Usage) > 0 && h.Usage[len(h.Usage)-1].ThrottlingKnown
+	return !isMeasured && (!h.Limits.Known || h.Limits.CPUMillis == h.Current.CPUMillis)
+}
 
 // showsCPULimit reports whether the service was throttled, or has signalled that it is near a limit.
 func (h *History) showsCPULimit() bool {

@@ -70,7 +70,7 @@ func TestKnownFaults(t *testing.T) {
 					h.Usage[len(h.Usage)-1-i].CPUMillis = 3000
 				}
 			},
-			want: has(3.24, 4, 20), reason: "NEEDS_LESS_CPU",
+			want: has(3.6, 4, 20), reason: "NEEDS_LESS_CPU",
 		},
 		{
 			name:    "use is capped, so the need cannot be seen (gardener/autoscaler#47)",
@@ -95,7 +95,7 @@ func TestKnownFaults(t *testing.T) {
 		{
 			name:    "no limit, so it always uses more than it has",
 			history: steady(has(1, 4, 1), 3000, 3584<<20),
-			want:    has(3.24, 4, 1), reason: "NEEDS_MORE_CPU",
+			want:    has(3.6, 4, 1), reason: "NEEDS_MORE_CPU",
 		},
 		{
 			name:    "nobody has told its CPU",
@@ -115,7 +115,7 @@ func TestKnownFaults(t *testing.T) {
 		{
 			name:    "memory use is multiplied by 1,024 once too often",
 			history: steady(has(8, 4, 1), 3000, 3<<40),
-			want:    has(3.24, 4, 1), reason: "UNLIKELY_USE",
+			want:    has(3.6, 4, 1), reason: "UNLIKELY_USE",
 		},
 		{
 			name:    "killed, and nobody has told its memory",
@@ -137,7 +137,7 @@ func TestKnownFaults(t *testing.T) {
 					h.Usage[i].MemoryReplicas = 0
 				}
 			},
-			want: has(1.08, 4, 1), reason: "no memory usage data",
+			want: has(1.2, 4, 1), reason: "no memory usage data",
 		},
 		{
 			name:    "the platform counts a replica too many",
@@ -188,7 +188,7 @@ func TestKnownFaults(t *testing.T) {
 					h.Changes = append(h.Changes, recommender.Change{Time: at.Add(9 * time.Minute), Size: has(4, 16, 3)}, recommender.Change{Time: at.Add(slot), Size: h.Current})
 				}
 			},
-			want: size.Size{CPUMillis: 1080, MemoryBytes: 4736 * mib, Replicas: 2}, reason: "NEEDS_LESS_MEMORY",
+			want: size.Size{CPUMillis: 1200, MemoryBytes: 4736 * mib, Replicas: 2}, reason: "NEEDS_LESS_MEMORY",
 		},
 		{
 			name:   "nothing is known, and the catalogue lacks the present size",
@@ -205,7 +205,7 @@ func TestKnownFaults(t *testing.T) {
 					h.Changes = append(h.Changes, recommender.Change{Time: midnight}, recommender.Change{Time: midnight.Add(8 * time.Hour), Size: h.Current})
 				}
 			},
-			want: size.Size{CPUMillis: 1080, MemoryBytes: 4736 * mib, Replicas: 2}, reason: "NEEDS_LESS_MEMORY",
+			want: size.Size{CPUMillis: 1200, MemoryBytes: 4736 * mib, Replicas: 2}, reason: "NEEDS_LESS_MEMORY",
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {

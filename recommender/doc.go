@@ -9,8 +9,9 @@
 // A signal is an event that shows a shortage, such as an OOM kill. Decide first leaves out the kinds of signal that the policy says only to
 // observe. Then it goes through these stages:
 //
-//  1. Prepare the facts (facts.go). newFacts works on a copy of the history: it finds who made each past resize, and removes what
-//     no longer counts, such as the kills of a release that was rolled back. It then asks the policy's [Rule] what the usage calls for.
+//  1. Read the history, once (past.go). readHistory drops implausible samples, finds the limit that each signal has hit and who made
+//     each past resize, and removes what a rolled-back release has caused. No later code doubts a sample. newFacts (facts.go) then
+//     adapts the policy to the service, and asks its [Rule] what the usage calls for.
 //  2. Revert the overrides that have ended (override_revert.go). An override is what a person has set for a time: here a pin,
 //     which is a chosen size, or a minimum. The third kind, a hold, stops all changes and is applied by the server.
 //  3. Find the floors (floor.go). A [Floor] is the least that the service should have for one cause, such as a past OOM kill.
@@ -19,30 +20,30 @@
 //     That is Decision.Need.
 //  5. Round the need to a size that the policy allows (recommend.go, fit.go, range.go). That is Decision.Recommended.
 //  6. Hold back what may not change now, such as during a cool-down (guardrails.go). What is left is Decision.Target.
-//  7. Explain the result: pick the deciding reason for each resource, and add advice for the service's owner.
+//  7. Explain the result: pick the deciding reason for each resource.
+//  8. Add the reports, which change no size (report.go): estimates, sizes for manifests, and advice for the service's owner.
 //
 // These sizes are requests. capacity.go derives the limits for stages 5 and 6. After Decide, the server may hold back more (hold.go). Some
 // services, such as a TiDB cluster, grow by getting separate groups of replicas beside them. Under a policy with such groups, the service
 // keeps its size, and a [GroupRule] sizes the groups (groups.go).
 //
-// One call of Decide may run all or some of the stages again, on changed input, to learn what the size would be:
+// For the target, the stages from newFacts on run again in two cases, to learn what the size would be:
 //
-//   - without an override that has ended, or as if a minimum for certain hours of the day applied never, or always;
-//   - without the CPU that was added only for the duration of a surge of load;
-//   - without the floors that forbid a scale-down because data are missing or the service is new;
-//   - after a rollback to an earlier release, or if the owner followed the advice;
-//   - if the observed signals counted.
+//   - without an override that has ended;
+//   - without the CPU that was added only for the duration of a surge of load.
+//
+// Most reports take a further decision too. [DecideTarget] leaves them out.
 //
 // # Files
 //
 // The files without a prefix, all named above, run the stages. The others are grouped by prefix:
 //
 //	input_     the input types, and helpers that rules and sources of usage use too (read by all stages)
-//	past_      what past changes mean: their authors, the owner's size, the caps, rollbacks (stage 1, and the caps of stage 4)
+//	past_      what can be believed: samples, signals, authors, the owner's size, rollbacks (stage 1), and the caps of stage 4
 //	override_  pins and minimums: their end (stage 2), their floors (stage 3) and their exemptions (stage 6)
 //	floor_     the floors, one subject in each file, with the caps and guardrails of that subject (mostly stage 3)
-//	hpa_       with hpa.go, services that an autoscaler scales: a floor (stage 3), a guardrail (stage 6) and advice (stage 7)
-//	explain_   the calculation in words, the deciding reasons and advice (mostly stage 7)
+//	hpa_       with hpa.go, services that an autoscaler scales: a floor (stage 3), a guardrail (stage 6) and advice (stage 8)
+//	explain_   the calculation in words, the deciding reasons and advice (stages 7 and 8)
 //
 // The owner's size is the last size that a person chose. floor.go lists all floors. A few of them lie with their subject instead, as in
 // past_owner.go and input_pods.go.

@@ -69,5 +69,5 @@ func TestNewServiceHasAProvisionalSizeButNoTarget(t *testing.T) {
 
 	require.Equal(t, reason.NewService, d.Reasons[0].Code)
 	require.Equal(t, []size.Size{current, current}, []size.Size{d.Recommended, d.Target})
-	require.Equal(t, size.Size{CPUMillis: 540, MemoryBytes: 2368 << 20, Replicas: 1}, d.Provisional)
+	require.Equal(t, size.Size{CPUMillis: 600, MemoryBytes: 2368 << 20, Replicas: 1}, d.Provisional)
 }

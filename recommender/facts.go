@@ -69,7 +69,7 @@ func newFacts(p *Policy, read *History) *facts {
 	f.findOverridePeriods()
 	f.showsCPULimit = !h.Limits.Known && h.showsCPULimit()
 	h.movesCPULimit = f.cpuLimitMayFall()
-	h.ownersCPUMillis, h.hasData = f.ownersCPU().RequestMillis, h.Pods.Stateful && !p.ForSidecar
+	h.ownersCPUMillis, h.needsCPUHeadroom = f.ownersCPU().RequestMillis, f.needsCPUHeadroom()
 
 	// These calls take signals out of the history: those before a pin that a person has forced, and refusals that a fixed setting has
 	// caused. The remaining signals decide whether the memory limit protects the service against rare peaks, so that its request may follow
@@ -118,14 +118,12 @@ func (f *facts) changesInPlace() bool {
 	return f.history.traits.FollowsLoad || f.policy.MainFollowsLoad
 }
 
-// resizesCPUInPlace reports whether a change of CPU is expected to restart nothing. That is so for pods, and for other services whose agent
-// says so.
+// resizesCPUInPlace reports whether a change of CPU is expected to restart nothing.
 func (f *facts) resizesCPUInPlace() bool {
-	h := f.history
-	if h.Pods.SlowCPUResize || f.policy.relatesResources() {
-		return false // The container needs a restart for other CPU, or may need one for the memory that changes with it.
+	if f.policy.relatesResources() {
+		return false // Memory changes with CPU, and may need a restart.
 	}
-	return h.Pods.Known || h.HasInPlaceAgent
+	return f.history.HasInPlaceAgent && !f.history.Pods.SlowCPUResize
 }
 
 // followsLoad reports whether the request of a resource is resized often and in place, to track the recent usage. This never applies to a

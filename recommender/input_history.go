@@ -99,12 +99,12 @@ type History struct {
 	rollbacks          rollbacks // the releases that were rolled back
 
 	// Set by newFacts.
-	ownersCPUMillis int64 // the CPU request that a person last chose
-	movesCPULimit   bool  // the CPU limit rises and falls with the request
-	limitProtects   bool  // the memory limit covers rare peaks, so the request has to cover only recent usage
-	hasData         bool  // the service is the main container of pods with data
-	needsCalmCPU    bool  // the CPU request must stay steady, and not follow the load
-	exitsWhenFull   bool  // the runtime exits when its heap is full, so a Signal without Kill means a restart too
+	ownersCPUMillis  int64 // the CPU request that a person last chose
+	movesCPULimit    bool  // the CPU limit rises and falls with the request
+	limitProtects    bool  // the memory limit covers rare peaks, so the request has to cover only recent usage
+	needsCPUHeadroom bool  // usage should stay well below the CPU request
+	needsCalmCPU     bool  // the CPU request must stay steady, and not follow the load
+	exitsWhenFull    bool  // the runtime exits when its heap is full, so a Signal without Kill means a restart too
 }
 
 // Change is a size that the service got.
@@ -265,9 +265,10 @@ func completeSlots(slots []Slot, now time.Time) []Slot {
 	return slots[:len(slots)-len(slotsFrom(slots, now.Unix()-slotSeconds+1))]
 }
 
-// WithHeadroom returns the amount and a share of it more, rounded up.
+// WithHeadroom returns the amount and a share of it more, rounded up. It subtracts a little first, so that a floating-point error does not
+// cost a whole step.
 func WithHeadroom(amount int64, share float64) int64 {
-	return int64(math.Ceil(float64(amount) * (1 + share)))
+	return int64(math.Ceil(float64(amount)*(1+share) - 1e-6))
 }
 
 // capacity returns the current limit of a resource, or else its request.

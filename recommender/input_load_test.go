@@ -86,6 +86,7 @@ func TestCPUStaysWithinItsBand(t *testing.T) {
 		"half of the headroom":         {nil, 1040, 1040},
 		"a saving of 4 %":              {nil, 1130, 1130},
 		"a saving of 6 %":              {nil, 1150, 1080},
+		"without an agent, 6 %":        {story{func(c *container) { c.HasInPlaceAgent = false }}, 1150, 1150},
 		"with a restart, 6 %":          {story{restarts}, 1150, 1150},
 		"with a restart, 17 %":         {story{restarts}, 1300, 1080},
 		"a smallest change of its own": {story{hasPolicy(t, "min_change: {down: 10%}")}, 1150, 1150},
@@ -97,8 +98,18 @@ func TestCPUStaysWithinItsBand(t *testing.T) {
 	}
 }
 
+func TestOrdinaryLoadIsNoShortageWhereThrottlingIsNotMeasured(t *testing.T) {
+	c := newContainer(1024, 1024)
+	c.History = *steady(has(4, 1, 1), 1000, gib*9/10)
+	c.follow()
+	c.idle(day)
+	inLast(3, func(s *recommender.Slot) { s.CPUMillis = 1030 })(c)
+	require.EqualValues(t, 1200, c.decide().Target.CPUMillis)
+}
+
 func TestLoadThatKeepsGrowingIsFollowedAllDay(t *testing.T) {
 	p := newLoadedPod(t, "balanced", 900, 0)
+	p.HasInPlaceAgent = true
 	for demand := int64(1500); demand < 13_000; demand = demand * 3 / 2 {
 		require.Greater(t, p.run(40*time.Minute, demand).RequestMillis, demand)
 	}
@@ -114,7 +125,7 @@ func TestBusyLoopDoesNotLiftItsLastingLimitByThePeaksOfTheLastMinutes(t *testing
 
 func TestCPUInPlaceDoesNotKeepMemoryInItsCoolDown(t *testing.T) {
 	p := newLoadedPod(t, "balanced", 1000, 1000)
-	p.Usage = steady(p.Current, 800, gib/2).Usage
+	p.Usage, p.HasInPlaceAgent = steady(p.Current, 800, gib/2).Usage, true
 	before := p.Current
 	before.CPUMillis = 1200
 	resized(&p.History, before, map[time.Duration]size.Size{time.Hour: p.Current})

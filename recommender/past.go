@@ -30,11 +30,14 @@ func readHistory(p *Policy, reported *History) *History {
 	return h
 }
 
-// Believed returns a copy of the history with the samples and signals that decisions go by. Reports use it, so that they agree with the
-// decision. It also returns when the releases ran that have been rolled back, for a report that reads older usage than the history has.
+// Believed returns a copy of the history for reports, so that they agree with the decision. It has no impossible samples, and none of the
+// shortages and peaks of releases that were rolled back. A peak that is possible but unconfirmed stays, because people should see it.
+//
+// Believed also returns when those releases ran, for a report that reads older usage than the history has.
 func (h *History) Believed() (*History, []RolledBackPeriod) {
 	read := new(*h)
-	read.dropImplausibleSamples()
+	_, edits := read.findImpossibleSamples()
+	edits.applyTo(read)
 	read.resolveSignals()
 	read.dropAbandonedEvidence()
 	var periods []RolledBackPeriod

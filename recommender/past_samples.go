@@ -49,14 +49,25 @@ type doubtfulSamples struct {
 	cpu    []*Slot // possible or not; without the slots in which the service was starting, and the one that is not over
 }
 
-// dropImplausibleSamples takes the samples that are not believed out of the history. It replaces the lists of slots that it changes.
+// dropImplausibleSamples takes the samples that are not believed out of the history.
 func (h *History) dropImplausibleSamples() {
-	var found doubtfulSamples
+	found, edits := h.findImpossibleSamples()
+	h.ignoreUnconfirmedMemory(slices.DeleteFunc(found.memory, edits.lacksMemory), edits)
+	// The only slot with CPU above the capacity may be the beginning of a surge, which must not meet a scale-down. So it stays in the
+	// history as the load of its time, and is only left out of what rules get for a size that lasts.
+	if above := slices.DeleteFunc(found.cpu, edits.lacksCPU); len(above) == 1 {
+		h.unconfirmedCPU = above[0].Start
+	}
+	edits.applyTo(h)
+}
+
+// findImpossibleSamples returns all doubtful samples, and the edits that drop the impossible ones.
+func (h *History) findImpossibleSamples() (found doubtfulSamples, edits slotEdits) {
 	older := slotsFrom(h.OlderUsage, h.Now.Add(-h.traits.MemoryWindow).Unix())
 	for _, slots := range [][]Slot{older, h.Usage, h.OlderStart} {
 		found.search(h, slots)
 	}
-	edits := slotEdits{}
+	edits = slotEdits{}
 	for _, slot := range slices.Concat(found.peaksAboveLimit, glitches(found.impossiblePeaks, len(h.Usage))) {
 		edits.of(slot).dropCPUPeak()
 	}
@@ -67,13 +78,7 @@ func (h *History) dropImplausibleSamples() {
 		h.noteIgnoredMemory(slot)
 		edits.of(slot).dropMemory()
 	}
-	h.ignoreUnconfirmedMemory(slices.DeleteFunc(found.memory, edits.lacksMemory), edits)
-	// The only slot with CPU above the capacity may be the beginning of a surge, which must not meet a scale-down. So it stays in the
-	// history as the load of its time, and is only left out of what rules get for a size that lasts.
-	if above := slices.DeleteFunc(found.cpu, edits.lacksCPU); len(above) == 1 {
-		h.unconfirmedCPU = above[0].Start
-	}
-	h.OlderUsage, h.Usage, h.OlderStart = edits.apply(h.OlderUsage), edits.apply(h.Usage), edits.apply(h.OlderStart)
+	return found, edits
 }
 
 // search adds the doubtful samples among some slots of the history.
@@ -237,6 +242,11 @@ func (e slotEdits) of(slot *Slot) *Slot {
 func (e slotEdits) lacksMemory(slot *Slot) bool { return e[slot] != nil && e[slot].MemoryBytes == 0 }
 
 func (e slotEdits) lacksCPU(slot *Slot) bool { return e[slot] != nil && e[slot].CPUMillis == 0 }
+
+// applyTo replaces those lists of slots in a history that have an edit.
+func (e slotEdits) applyTo(h *History) {
+	h.OlderUsage, h.Usage, h.OlderStart = e.apply(h.OlderUsage), e.apply(h.Usage), e.apply(h.OlderStart)
+}
 
 // apply returns the slots with the edits that belong to them.
 func (e slotEdits) apply(slots []Slot) []Slot {

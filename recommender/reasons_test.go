@@ -40,7 +40,7 @@ func TestTinyServiceIsRaisedNoFurtherThanItNeeds(t *testing.T) {
 	for _, test := range []struct{ uses, want size.Size }{
 		{size.Size{CPUMillis: 1, MemoryBytes: 3 * mib}, size.Size{CPUMillis: 10, MemoryBytes: 32 * mib, Replicas: 1}}, // the policy's minimum
 		{size.Size{CPUMillis: 12, MemoryBytes: 30 * mib}, size.Size{CPUMillis: 20, MemoryBytes: 48 * mib, Replicas: 1}},
-		{size.Size{CPUMillis: 60, MemoryBytes: 70 * mib}, size.Size{CPUMillis: 70, MemoryBytes: 128 * mib, Replicas: 1}},
+		{size.Size{CPUMillis: 60, MemoryBytes: 70 * mib}, size.Size{CPUMillis: 80, MemoryBytes: 128 * mib, Replicas: 1}},
 	} {
 		c := newContainer(16, 0)
 		c.History = *steady(size.Size{CPUMillis: 5, MemoryBytes: 16 * mib, Replicas: 1}, test.uses.CPUMillis, test.uses.MemoryBytes)

@@ -66,14 +66,27 @@ test-slow: engine ## Run the slow tests too, except those that need Kubernetes. 
 test-long: engine ## Run only the slow tests that the gate leaves out. Some need Prometheus on the PATH.
 	@$(call run_on,$(LONG_PACKAGES),$(call go_test,long) -timeout 30m $(call only_matching,$(IS_LONG),$(LONG_PACKAGES)))
 
-# With one seed, a property always sees the same cases.
-SECOND_SEED := 264132
+# With one seed, a property always sees the same cases. So the gate runs the recommender's quick properties with further fixed seeds, and
+# test-seeds draws new ones each time.
+SEEDS ?= 264132 5150021
+new_seeds = $(shell shuf -i 2-1000000000 -n $1)
+
+.PHONY: test-properties
+test-properties: ## Run the quick properties of the recommender with each of SEEDS.
+	@for seed in $(SEEDS); do \
+	  echo "RAPID_SEED=$$seed"; \
+	  RAPID_SEED=$$seed $(call go_test,quick) $(call only_matching,rapid\.Check,./recommender) ./recommender $(ARGS) || exit; \
+	done
+
+NEW_SEED := $(call new_seeds,1)
 
 .PHONY: test-seeds
-test-seeds: engine ## Run the property tests with a second seed, and the quick tests in a random order.
+test-seeds: engine ## Run the property tests with new seeds, and the quick tests in a random order. NEW_SEED=N repeats the first seed.
 	@$(MAKE) --no-print-directory test ARGS="-shuffle=on $(ARGS)"
-	@RAPID_SEED=$(SECOND_SEED) $(call go_test,seeds) -timeout 30m $(call packages,pgregory.net.rapid) $(ARGS)
-	@$(MAKE) --no-print-directory test-access RAPID_SEED=$(SECOND_SEED)
+	@echo "NEW_SEED=$(NEW_SEED)"
+	@RAPID_SEED=$(NEW_SEED) $(call go_test,seeds) -timeout 30m $(call packages,pgregory.net.rapid) $(ARGS)
+	@$(MAKE) --no-print-directory test-access RAPID_SEED=$(NEW_SEED)
+	@$(MAKE) --no-print-directory test-properties SEEDS="$(call new_seeds,20)"
 
 .PHONY: test-race
 test-race: engine ## Run the quick and slow tests of concurrent code with the race detector. It needs a C compiler and Prometheus.

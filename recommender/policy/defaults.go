@@ -23,7 +23,7 @@ var profiles = []struct {
 	rule recommender.Rule
 }{
 	{"balanced", usagerule.Balanced(byPeak)},
-	{"lean", usagerule.Rule{CPUPercentile: 0.8, CPUWindow: recommender.Window, CPUHeadroom: 0.06, StatefulHeadroom: 0.2, Memory: byPeak}},
+	{"lean", usagerule.Rule{CPUPercentile: 0.8, CPUWindow: recommender.Window, CPUHeadroom: 0.06, CautiousHeadroom: 0.2, Memory: byPeak}},
 	{"live", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: usagerule.LiveHeadroom, Memory: byPeak}},
 	{"burstable", usagerule.Live{CPUWindow: time.Hour, CPUHeadroom: usagerule.LiveHeadroom, Memory: byPeak, Burstable: true}},
 	{"stable", twowindow.Default()},

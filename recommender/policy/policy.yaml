@@ -35,7 +35,7 @@ defaults:
   #step: {cpu: 10m, memory: 64Mi}
 
   # Smaller changes are skipped, larger ones are made in parts (0% is no maximum). A single value applies to both directions.
-  # Unless you set min_change.down, CPU that is resized in place falls when that saves 5%.
+  # Unless you set min_change.down, CPU that an agent resizes in place falls when that saves 5%.
   #min_change: {up: 0%, down: 15%}
   #max_change: {up: 0%, down: 0%}
 
@@ -145,7 +145,7 @@ defaults:
         #cpu_percentile: 90% # of the CPU peaks that the request covers; a peak is the busiest minute of ten
         #cpu_window: 8d # how far back that percentile looks
         #cpu_headroom: 8% # added to it; the request stays while half as much is left; if you give it without the next two, they are 0%
-        #stateful_cpu_headroom: 20% # the least headroom for pods with data
+        #cautious_cpu_headroom: 20% # the least headroom for pods with data, and where throttling at the request would not be seen
         #noise_headroom: 0% # adds this much of the mean change from one peak to the next
         #memory_headroom: 15% # added to the memory peak if usage is steady; if you give it without the next two, they are 0
         #spiky_memory_headroom: 45% # what that rises to as the mean falls to 90% of the peak

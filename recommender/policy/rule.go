@@ -28,7 +28,7 @@ func parameters(r recommender.Rule) (name string, values yamlfile.Fields, change
 			{Name: "cpu_percentile", To: (*share)(&r.CPUPercentile)},
 			{Name: "cpu_window", To: (*duration)(&r.CPUWindow)},
 			{Name: "cpu_headroom", To: (*share)(&r.CPUHeadroom)},
-			{Name: "stateful_cpu_headroom", To: (*share)(&r.StatefulHeadroom)},
+			{Name: "cautious_cpu_headroom", To: (*share)(&r.CautiousHeadroom)},
 			{Name: "noise_headroom", To: (*share)(&r.NoiseHeadroom)},
 		}
 		return "usage", append(cpu, memoryFields(&r.Memory)...), func() recommender.Rule { return r }
@@ -141,7 +141,7 @@ func (v rule) ReadYAML(r *yamlfile.Reader, n yamlfile.Node) {
 // replacedBy maps a parameter to the fixed headroom that turns it off. Whoever writes `cpu_headroom: 20%` expects that headroom, and no
 // further one for noise or for pods with data.
 var replacedBy = map[string]string{
-	"stateful_cpu_headroom": "cpu_headroom", "noise_headroom": "cpu_headroom",
+	"cautious_cpu_headroom": "cpu_headroom", "noise_headroom": "cpu_headroom",
 	"spiky_memory_headroom": "memory_headroom", "request_window": "memory_headroom",
 }
 

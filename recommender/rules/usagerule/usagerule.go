@@ -21,9 +21,8 @@ type Rule struct {
 	CPUWindow     time.Duration // how far back usage counts; a shorter window follows the load closer and changes sizes more often
 	CPUHeadroom   float64       // is added to that percentile, as a share of it
 
-	// StatefulHeadroom, if it is higher, takes the place of CPUHeadroom for pods with data. Others wait for a database, and it is hard to
-	// move when its node is busy.
-	StatefulHeadroom float64
+	// CautiousHeadroom, if it is higher, takes the place of CPUHeadroom where usage has to stay well below the request, as for a database.
+	CautiousHeadroom float64
 	// NoiseHeadroom adds more headroom for a noisy service: this multiple of how much its peaks vary from one slot to the next.
 	NoiseHeadroom float64
 
@@ -36,7 +35,7 @@ const balancedHeadroom = 0.08
 // Balanced returns the rule of the default profile. The rule Live, whose CPU request follows the load, falls back to this one where that is
 // not possible.
 func Balanced(memory Memory) Rule {
-	return Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, CPUHeadroom: balancedHeadroom, StatefulHeadroom: 0.2, Memory: memory}
+	return Rule{CPUPercentile: 0.9, CPUWindow: recommender.Window, CPUHeadroom: balancedHeadroom, CautiousHeadroom: 0.2, Memory: memory}
 }
 
 // Traits tells the recommender how long a peak of memory counts, and whether it may let the CPU request follow the load. It may not for
@@ -72,8 +71,8 @@ const mostHeadroom = 0.5
 // For example, under Balanced, a usual load of 1000m needs 1080m. A request of 1040m stays, and one of 1030m is raised to 1080m.
 func (r Rule) needCPU(h *recommender.History, need *recommender.Need) {
 	headroom := r.CPUHeadroom
-	if h.HasData() {
-		headroom = max(headroom, r.StatefulHeadroom)
+	if h.NeedsCPUHeadroom() {
+		headroom = max(headroom, r.CautiousHeadroom)
 	}
 	peaks := h.CPUPeaks(h.Now.Add(-r.CPUWindow), headroom)
 	if len(peaks.Millis) == 0 {

@@ -88,12 +88,13 @@ func (found *doubtfulSamples) search(h *History, slots []Slot) {
 		if run.killed { // An OOM kill confirms that usage was high.
 			mostMemory *= 2
 		}
+		mostCPU := min(run.mostCPU, unlikelyUsage(size.CPU, run.cpuLimit)) // A container without a request has no capacity to exceed.
 		for i := range slots {
 			slot := &slots[i]
 			if slot.MemoryBytes > mostMemory {
 				found.addMemory(h, slot)
 			}
-			if slot.cpuPeak() > run.mostCPU {
+			if slot.cpuPeak() > mostCPU {
 				found.addCPU(h, slot, run)
 			}
 		}

@@ -175,7 +175,11 @@ func TestNewServiceIsNotLowered(t *testing.T) {
 
 		d := recommender.Decide(p, h)
 
-		requireNotLowered(t, d, size.Memory)
+		if followsUsage := d.ManifestMemoryBytes > 0; !followsUsage || len(h.Usage) < 144 {
+			requireNotLowered(t, d, size.Memory)
+		} else if !followsOverride(d, size.Memory) { // Such a request may fall after a day, because its limit stays.
+			require.GreaterOrEqual(t, d.TargetLimits.MemoryBytes, h.Limits.MemoryBytes, "%+v", d)
+		}
 		if len(h.Usage) < 144 && !d.Adjustment(size.CPU).Temporary {
 			requireNotLowered(t, d, size.CPU)
 		}

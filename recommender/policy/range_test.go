@@ -17,8 +17,8 @@ func TestRangeOfMemoryPerCoreRaisesWhatIsTooSmall(t *testing.T) {
 	require.NoError(t, err)
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 	for _, c := range []struct{ usedCPU, usedMemory, wantCPU, wantMemory int64 }{
-		{500, 1700, 540, 1984},
-		{2500, 100, 2700, 2816},
+		{500, 1700, 600, 1984},
+		{2500, 100, 3000, 3072},
 		{10, 5700, 1000, 6592},
 	} {
 		h := &recommender.History{Now: now, Current: size.Size{CPUMillis: 8000, MemoryBytes: 16384 * mebibyte, Replicas: 1}}

@@ -33,7 +33,11 @@ func TestUsageSkipsMissingAndImpossibleValues(t *testing.T) {
 func TestSpikeOfCPURaisesNeitherThePeakNorTheMean(t *testing.T) {
 	calm := recommender.Slot{CPUReplicas: 1, CPUMillis: 400, CPUTotalMillis: 400}
 	spike := recommender.Slot{CPUReplicas: 1, CPUMillis: 90_000, CPUTotalMillis: 90_000, CPUPeakMillis: 900_000}
-	usage := summary.UsageOf(&recommender.History{Usage: []recommender.Slot{calm, spike, calm}}, nil, 0)
+	slots := []recommender.Slot{calm, spike, calm}
+	for i := range slots {
+		slots[i].Start = int64(i) * 600
+	}
+	usage := summary.UsageOf(&recommender.History{Usage: slots}, nil, 0)
 	require.EqualValues(t, 400, usage.PeakCPUMillis)
 	require.InDelta(t, 400, usage.Mean.CPUMillis, 0)
 }

@@ -19,6 +19,10 @@ import (
 
 const maxCPUOverRelease = 1.2
 
+// statusInterval is how often a server is asked whether its sweep has ended. Each answer walks through all services. Frequent questions
+// would add about as much CPU time to both programs, above all on a busy machine, and so hide a part of the difference.
+const statusInterval = time.Second
+
 // sweepCost is the CPU time of a sweep for each service, in milliseconds.
 type sweepCost struct {
 	Server float64 `json:"server_cpu_ms"`
@@ -110,7 +114,10 @@ func (f *fleet) steadySweep(ctx context.Context) (sweepCost, error) {
 
 // sweep evaluates each service, and returns the cost since the processes have started.
 func (f *fleet) sweep(ctx context.Context) (cost sweepCost, err error) {
-	if err := testbed.Sweep(ctx, f.client, f.services); err != nil {
+	if err := testbed.StartSweep(ctx, f.client, f.services); err != nil {
+		return cost, err
+	}
+	if err := testbed.AwaitEmptyQueue(ctx, f.client, statusInterval); err != nil {
 		return cost, err
 	}
 	for pid, milliseconds := range map[int]*float64{f.server.PID(): &cost.Server, f.Engine.PID(): &cost.Engine} {

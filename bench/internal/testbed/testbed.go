@@ -191,6 +191,14 @@ func (b *Testbed) Fill(ctx context.Context, services int) error {
 
 // Sweep has every service evaluated once and returns when that is done.
 func Sweep(ctx context.Context, client *tidemark.Client, services int) error {
+	if err := StartSweep(ctx, client, services); err != nil {
+		return err
+	}
+	return AwaitSweep(ctx, client, services)
+}
+
+// StartSweep enqueues every service.
+func StartSweep(ctx context.Context, client *tidemark.Client, services int) error {
 	for names := range slices.Chunk(serviceNames(services), 10_000) {
 		request := &tidemarkv1.BatchEnqueueRequest{}
 		for _, name := range names {
@@ -202,17 +210,22 @@ func Sweep(ctx context.Context, client *tidemark.Client, services int) error {
 			return err
 		}
 	}
-	return AwaitSweep(ctx, client, services)
+	return nil
 }
 
-// AwaitSweep returns when the queue is empty.
+// AwaitSweep returns soon after the queue is empty. It asks less often in a large fleet, whose status takes longer.
 func AwaitSweep(ctx context.Context, client *tidemark.Client, services int) error {
+	return AwaitEmptyQueue(ctx, client, max(time.Duration(services)*time.Microsecond, 20*time.Millisecond))
+}
+
+// AwaitEmptyQueue asks for the server's status at an interval, until no service is waiting or being evaluated.
+func AwaitEmptyQueue(ctx context.Context, client *tidemark.Client, interval time.Duration) error {
 	for {
 		status, err := client.GetStatus(ctx, &tidemarkv1.GetStatusRequest{})
 		if err != nil || status.GetRoutine().GetWaiting()+status.GetUrgent().GetWaiting()+status.GetRunning() == 0 {
 			return err
 		}
-		time.Sleep(max(time.Duration(services)*time.Microsecond, 20*time.Millisecond)) // a status of many services takes longer
+		time.Sleep(interval)
 	}
 }
 

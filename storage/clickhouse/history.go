@@ -60,7 +60,7 @@ func (db *DB) readInBatches(ctx context.Context, services []string, now time.Tim
 	}
 	h := histories{now: now, found: make(map[string]*model.History, len(services)), isBounded: ctx.Value(boundedKey{}) != nil && len(services) > 1}
 	for _, batch := range nameBatches(services) {
-		if err := read(withoutPrewhere(ctx), &h, batch); err != nil {
+		if err := read(withHistorySettings(ctx), &h, batch); err != nil {
 			return nil, err
 		}
 	}
@@ -69,10 +69,16 @@ func (db *DB) readInBatches(ctx context.Context, services []string, now time.Tim
 	return h.found, nil
 }
 
-// withoutPrewhere is for reads that select their rows by the primary key. ClickHouse would prepare a separate step of filtering for
-// each part of the table, which skips nothing and takes up to a fifth of the time of such a read.
-func withoutPrewhere(ctx context.Context) context.Context {
-	return overrideSettings(ctx, map[string]any{"optimize_move_to_prewhere": 0})
+// withHistorySettings adds the settings for the queries that read histories. They save CPU time, and change no result.
+func withHistorySettings(ctx context.Context) context.Context {
+	return overrideSettings(ctx, map[string]any{
+		// These queries select their rows by the primary key. For PREWHERE, ClickHouse would prepare a separate step of filtering for each
+		// part of the table, which skips nothing and takes up to a fifth of the time of such a read.
+		"optimize_move_to_prewhere": 0,
+		// A batch has half a million rows of usage, and as many of CPU peaks. ClickHouse reads them in blocks of 1 MB by default, and each
+		// block has a fixed cost.
+		"preferred_block_size_bytes": 8 << 20,
+	})
 }
 
 type boundedKey struct{}

@@ -46,7 +46,7 @@ func (db *DB) Prefetch(ctx context.Context, service string) {
 		defer cancel()
 		stop := context.AfterFunc(db.lifetime, cancel) // Closing the DB does cancel it.
 		defer stop()
-		prefetch.usage = db.readWholeUsage(withoutPrewhere(ctx), service) // the same query settings as in an evaluation
+		prefetch.usage = db.readWholeUsage(withHistorySettings(ctx), service) // the same query settings as in an evaluation
 	}()
 }
 

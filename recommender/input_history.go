@@ -157,6 +157,8 @@ const (
 
 // Slot is how much a service used in ten minutes. CPU and memory are those of the busiest replica, as all replicas get the
 // same size. CPUMillis is the median of the minutes, and MemoryBytes the highest value.
+//
+// An evaluation walks through more than a thousand slots several times. The small fields are adjacent, so that a slot takes only 64 bytes.
 type Slot struct {
 	Start            int64 // Unix time in seconds
 	CPUMillis        int64
@@ -166,11 +168,10 @@ type Slot struct {
 	MemoryReplicas   int32 // for how many replicas the memory usage is known
 	ThrottledSeconds int32 // of wall time
 	ThrottlingKnown  bool  // if not, usage near the size is taken for a sign that CPU is at its limit
+	Starting         bool  // a replica was younger than StartTime, such as after a release; false if that is unknown
 	CacheKnown       bool  // the page cache was measured
 	CacheBytes       int64 // the largest page cache of any replica; it is no part of MemoryBytes
-
-	Starting      bool  // a replica was younger than StartTime, such as after a release; false if that is unknown
-	CPUPeakMillis int64 // the highest usage of any replica in one minute; 0 if that is unknown
+	CPUPeakMillis    int64 // the highest usage of any replica in one minute; 0 if that is unknown
 }
 
 // Signal says that a replica was killed or refused requests for lack of memory.

@@ -16,7 +16,7 @@ import (
 // windowSlots is the number of slots in a full history, plus 2 for the slots that have not ended yet.
 const windowSlots = int(recommender.Window/recommender.SlotLength) + 2
 
-// spareSlots holds the arrays of slots that Recycle has returned. At 64 KB for each history, they would otherwise be most of the server's
+// spareSlots holds the arrays of slots that Recycle has returned. At 72 KiB for each history, they would otherwise be most of the server's
 // garbage.
 var spareSlots = sync.Pool{New: func() any { return new([windowSlots]recommender.Slot) }}
 

@@ -78,7 +78,8 @@ func (p *Policy) fit(need, current size.Size, within sizeRange) size.Size {
 	isNeedlessRaise := covers(current, need) && covers(pair, current)
 	// If no pair within the range covers the need, the service does not get one that covers less of it than its own size does.
 	isNoBetter := !covers(pair, need) && covers(current, smaller(pair, need))
-	if !ok || (within.includes(current) && (isNeedlessRaise || isNoBetter)) {
+	staysAsItIs := within.includes(current) && (isNeedlessRaise || isNoBetter)
+	if !ok || staysAsItIs {
 		pair = current
 	}
 	fitted.CPUMillis, fitted.MemoryBytes = pair.CPUMillis, pair.MemoryBytes

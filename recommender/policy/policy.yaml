@@ -142,7 +142,7 @@ defaults:
     #services: "web/*"
     #rule:
       #usage:
-        #cpu_percentile: 90% # of the CPU peaks that the request covers; a peak is the busiest minute of ten
+        #cpu_percentile: 90% # of the CPU peaks that the request covers, from 50% to 100%; a peak is the busiest minute of ten
         #cpu_window: 8d # how far back that percentile looks
         #cpu_headroom: 8% # added to it; the request stays while half as much is left; if you give it without the next two, they are 0%
         #cautious_cpu_headroom: 20% # the least headroom for pods with data, and where throttling at the request would not be seen

@@ -96,7 +96,7 @@ func TestRollbackInTheHistoryLeavesNoTrace(t *testing.T) {
 	t.Parallel()
 	// The rollback comes shortly before a slot ends, as Prometheus goes on for some minutes with a container that is gone.
 	end := time.Now().Add(-time.Hour).Truncate(10 * time.Minute).Add(-3 * time.Minute)
-	before := func(minutes time.Duration) time.Time { return end.Add(-minutes * time.Minute) }
+	before := func(minutes int) time.Time { return end.Add(-time.Duration(minutes) * time.Minute) }
 	canary := canaryOf("leaked", before(30), end, events{
 		{before(25), oomKill(before(25))}, {before(24), resize(4 * gib)}, {before(15), oomKill(before(15))}, {before(14), resize(16 * gib)},
 	})

@@ -53,7 +53,7 @@ func TestRaiseThatReachedOnlyACanaryIsListedAlsoAfterTheRollback(t *testing.T) {
 
 func TestRaisesOfAReleaseFollowFromItsKillsUnlessAllPodsGotThem(t *testing.T) {
 	s := start(t, server.Config{})
-	minute := func(n time.Duration) time.Time { return time.Now().Add((n - 50) * time.Minute) }
+	minute := func(n int) time.Time { return time.Now().Add(time.Duration(n-50) * time.Minute) }
 	s.saveSizes(
 		withReleases(minute(0), 4*gib, "a,b=%d", 4*gib),
 		withReleases(minute(1), 4*gib, "a,b=%d~0^%d", 4*gib, 5*gib),

@@ -85,7 +85,8 @@ func TestBurstsFallIntoOneSlotOrTwo(t *testing.T) {
 		slots           []int // of each service, how many have a burst in its second hour
 	}{{2, 10, []int{6, 6, 6, 6}}, {8, 60, []int{1, 2, 2, 2}}} {
 		var slots []int
-		for s := range bursts(c.minutes, c.period).source {
+		for s, err := range bursts(c.minutes, c.period).source {
+			require.NoError(t, err)
 			var used float64
 			for _, sample := range s.Samples[60:120] {
 				used += sample.CPUMillis

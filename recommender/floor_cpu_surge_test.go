@@ -355,9 +355,16 @@ func TestAnyLoadLeavesTheLastingSizeAndStaysUnderTheCap(t *testing.T) {
 		after := p.run(90*time.Minute, 800)
 		require.Equal(t, before.LimitMillis, after.LimitMillis, "%+v", p.decide())
 		require.Zero(t, p.decide().Lasting)
-		if after != before { // A load in two slots has raised a request below the limit, which waits for its cool-down.
-			require.Equal(t, cpu(870, before.LimitMillis), cpu(p.decide().Recommended.CPUMillis, p.decide().RecommendedLimits.CPUMillis))
+		if after == before {
+			return
 		}
+		// A load in two slots has raised a request below the limit. It falls after its cool-down, if that is worth a resize.
+		d, want := p.decide(), cpu(870, before.LimitMillis)
+		require.EqualValues(t, 864, d.Need.CPUMillis, "the load is forgotten")
+		if saved := after.RequestMillis - want.RequestMillis; float64(saved) < p.policy.MinChange.Down*float64(after.RequestMillis) {
+			want = after
+		}
+		require.Equal(t, want, cpu(d.Recommended.CPUMillis, d.RecommendedLimits.CPUMillis))
 	})
 }
 

@@ -96,8 +96,16 @@ func TestUsedMemoryIsNotTakenAway(t *testing.T) {
 
 		var peak int64
 		above := []int64{0, 0}
+		_, rolledBack := h.Believed() // What such a release has used is not needed any more.
 		for _, slot := range h.Since(h.Now.Add(-8 * day)) {
-			if slot.MemoryBytes > sizeAt(h, time.Unix(slot.Start, 0)).MemoryBytes {
+			start := time.Unix(slot.Start, 0)
+			overlaps := func(p recommender.RolledBackPeriod) bool {
+				return start.Before(p.To) && start.Add(recommender.SlotLength).After(p.From)
+			}
+			if slices.ContainsFunc(rolledBack, overlaps) {
+				continue
+			}
+			if slot.MemoryBytes > sizeAt(h, start).MemoryBytes {
 				above = append(above, slot.MemoryBytes)
 			} else {
 				peak = max(peak, slot.MemoryBytes)

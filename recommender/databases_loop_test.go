@@ -105,3 +105,17 @@ func TestNoDatabaseGrowsPastItsCapsOrSwings(t *testing.T) {
 		}
 	})
 }
+
+func TestProbesStayAboveALimitThatWasOnlyALittleTooSmall(t *testing.T) {
+	for _, data := range []int64{110, 128} { // With the resident 409 MiB, that is 1 % and 5 % above the limit.
+		e, c := &engine{base: 51, wanted: 358, data: data, hot: data}, newDatabase(512, 1, 0)
+		c.Usage, c.policy.PageCache = c.Usage[len(c.Usage)-1:], recommender.PageCacheProbe
+		require.True(t, e.run(c, slot))
+		require.EqualValues(t, 768, c.apply())
+		for range 16 {
+			require.False(t, e.run(c, 12*time.Hour), "%v", c.Changes)
+			c.apply()
+		}
+		require.Less(t, c.Limits.MemoryBytes, 768*mib, "it has probed")
+	}
+}

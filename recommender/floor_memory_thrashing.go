@@ -23,8 +23,6 @@ const (
 
 	// Raises have helped if the reads in the hour after them are at most this share of those in the hour before.
 	helpedReads = 0.85
-	// A raise was not used if memory plus page cache has stayed within this multiple of the previous limit.
-	unusedRaise = 1.05
 
 	directReadsLifetime = time.Hour // how long a signal of direct reads counts; a source repeats it every ten minutes
 )
@@ -215,7 +213,7 @@ func (h *History) wasUnused(r *thrashingRaise) bool {
 	}
 	measured := 0
 	for _, slot := range h.Since(r.time) {
-		if slot.MemoryBytes+slot.CacheBytes > times(unusedRaise, r.from) {
+		if slot.MemoryBytes+slot.CacheBytes > r.from {
 			return false
 		}
 		if slot.CacheKnown {

@@ -53,7 +53,13 @@ func claims(p *recommender.Policy, h *recommender.History, r size.Resource) []cl
 		return s.ThrottledSeconds > 0 || !s.ThrottlingKnown
 	})
 	wasLent := slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return c.LastingCPU != recommender.CPU{} })
-	hadOverride := len(h.Pins) > 0 || slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return reason.IsOverride(c.MemoryCause) })
+	wasMadeForOverride := func(c recommender.Change) bool {
+		if len(p.MinHours) > 0 && p.MinHours[0].Size.Get(r) > 0 && p.MinHours[0].Hours.Contain(c.Time) {
+			return true
+		}
+		return reason.IsOverride(c.MemoryCause)
+	}
+	hadOverride := len(h.Pins) > 0 || slices.ContainsFunc(h.Changes, wasMadeForOverride)
 	advises := func(direction int64) bool { return h.Advice != nil && direction*(h.Advice.Size.Get(r)-has) > 0 }
 	return []claim{
 		{`it was OOM-killed at \S+$`, "memory", "raised", signalled(true)},

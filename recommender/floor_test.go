@@ -58,6 +58,14 @@ func isTradedFor(p *recommender.Policy, d recommender.Decision, r size.Resource)
 	return d.Target.CPUMillis < d.Current.CPUMillis || d.Target.MemoryBytes < d.Current.MemoryBytes
 }
 
+// decideTwice returns the decision for a service, and the one that follows when the service has got its target.
+func decideTwice(p *recommender.Policy, h recommender.History) (first, second recommender.Decision) {
+	first = recommender.Decide(p, &h)
+	h.Changes = slices.Clone(h.Changes)
+	applyTarget(&h, first)
+	return first, recommender.Decide(p, &h)
+}
+
 func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
@@ -69,7 +77,7 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 		if earliest := h.Changes[len(h.Changes)-1].Time.Add(2*time.Minute + time.Second); h.Now.Before(earliest) {
 			h.Now = earliest
 		}
-		before := recommender.Decide(p, h)
+		before, next := decideTwice(p, *h)
 		requireNoLess := func(sign string, h *recommender.History, short size.Resource) {
 			after := recommender.Decide(p, h)
 			for _, r := range size.Resources {
@@ -90,8 +98,14 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 				if most := largest(p).Get(r); most < before.Target.Get(r) && after.Target.Get(r) >= most {
 					continue // It gets the maximum that somebody has chosen, for which it had only been waiting.
 				}
-				require.GreaterOrEqual(t, after.Target.Get(r), before.Target.Get(r), "%s: %+v\n%+v", sign, before, after)
-				require.GreaterOrEqual(t, after.TargetLimits.Get(r), before.TargetLimits.Get(r), "%s: %+v\n%+v", sign, before, after)
+				request, limit := before.Target.Get(r), before.TargetLimits.Get(r)
+				// A revert is a step of its own, and the scale-down that was due anyway follows at once. A sign that ends the revert leaves
+				// only that scale-down.
+				if reason.IsRevert(before.Adjustments[r].Cause) && !reason.IsRevert(after.Adjustments[r].Cause) {
+					request, limit = min(request, next.Target.Get(r)), min(limit, next.TargetLimits.Get(r))
+				}
+				require.GreaterOrEqual(t, after.Target.Get(r), request, "%s: %+v\n%+v", sign, before, after)
+				require.GreaterOrEqual(t, after.TargetLimits.Get(r), limit, "%s: %+v\n%+v", sign, before, after)
 			}
 		}
 		for _, name := range slices.Sorted(maps.Keys(signs)) {
@@ -106,7 +120,7 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 			}
 		}
 		h.Usage = append(h.Usage, recommender.Slot{Start: noon.Unix(), ThrottlingKnown: true})
-		before = recommender.Decide(p, h)
+		before, next = decideTwice(p, *h)
 		h.Usage[len(h.Usage)-1].ThrottledSeconds = 400
 		requireNoLess("throttling", h, size.CPU)
 	})

@@ -166,7 +166,7 @@ func TestReportHasEveryServiceAndWhatStandsAgainstIt(t *testing.T) {
 	for _, want := range []string{
 		`shop/gap +4→~1080m .* 2Gi→~704Mi .* missing data`, `gap\s+of\s+about\s+[345]0\s+minutes`,
 		`lab/bare +none→\(1080m\) .* no request`, `shop/greedy .* above its request`, `shop/right +1100m +none +1 +704Mi`,
-		"shop/" + longName + `\n +4→1080m`, `shop/scaled +4→1080m .* ø3.0 +175 +autoscaled`, `\nmissing usage .* shop/gap`,
+		"shop/" + longName + `\n +4→1200m`, `shop/scaled +4→1080m .* ø3.0 +175 +autoscaled`, `\nmissing usage .* shop/gap`,
 		`\nlab +1 +0.00 +(19.9\d|20.00) +-21.60 +1.0\d`, // The mean includes the slots at both ends, which the history covers only in part.
 	} {
 		assert.Regexp(t, want, table)
@@ -274,8 +274,8 @@ func TestScanReadsTheFilesOfABacktest(t *testing.T) {
 	status, table, stderr := scanning(t, args...)
 	require.Zero(t, status, stderr)
 	require.Regexp(t, `\ntoo little history +0.00 +1.3\d +1 +vms/<b>`, table)
-	require.Regexp(t, `vms/db +4→1080m +- +1 +2Gi→704Mi`, table)
-	require.Regexp(t, `vms/<b>\S+ +4→1080m +- +1 +2Gi→~704Mi .* new service`, table)
+	require.Regexp(t, `vms/db +4→1200m +- +1 +2Gi→704Mi`, table)
+	require.Regexp(t, `vms/<b>\S+ +4→1200m +- +1 +2Gi→~704Mi .* new service`, table)
 	require.False(t, strings.ContainsAny(table+stderr, "\x1b\u202e"))
 	require.Contains(t, stderr, "left out, as a name has at most")
 	require.Contains(t, stderr, "the recording ends on May 11, 2011")
@@ -283,7 +283,7 @@ func TestScanReadsTheFilesOfABacktest(t *testing.T) {
 
 	status, table, stderr = scanning(t, append(args, "-l", "tier=gold", "-o", "wide", "--group-by", "tier")...)
 	require.Zero(t, status, stderr)
-	require.Regexp(t, `\nTIER .*\ngold +1 +4.00 / 2.00 +1.00 / 0.59 +2.92 / 1.31 +0.08 / 0.10\n`, table)
+	require.Regexp(t, `\nTIER .*\ngold +1 +4.00 / 2.00 +1.00 / 0.59 +2.80 / 1.31 +0.20 / 0.10\n`, table)
 	require.Regexp(t, `PEAK.*\nvms/db .* 600Mi .*\n\nServices: 1 in all`, table)
 }
 

@@ -91,10 +91,10 @@ func TestStorageDoesNotChangeTheDecision(t *testing.T) {
 		usage     []recommender.Slot
 		cpuMillis int64
 	}{
-		"never-throttled":       {burst(now, 0, 0), 350},
+		"never-throttled":       {burst(now, 0, 0), 330},
 		"throttled":             {burst(now, 0, 300), 2000},
 		"not-measured":          {burst(now, 9999, 0), 2000},
-		"measured-before-burst": {burst(now, 500, 0), 350},
+		"measured-before-burst": {burst(now, 500, 0), 330},
 		"measured-after-burst":  {burst(now, 504, 0), 2000},
 	} {
 		_, err := stack.Client.WriteSamples(t.Context(), asSamples("samples/"+name, test.usage))

@@ -243,8 +243,8 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 	}
 	lasting := size.Limits{CPUMillis: d.lastingCPU.LimitMillis, MemoryBytes: d.CurrentLimits.MemoryBytes}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
-		// The request is set by a pin, or returns to its amount from before a pin or a minimum.
-		isPinned := d.exactPin(r) != nil || d.isReverting(r)
+		// The request is set by a pin, or returns to exactly its amount from before a pin or a minimum.
+		isPinned := d.exactPin(r) != nil
 		switch {
 		case isPinned && !d.history.hasLimitAboveRequest(r): // Request and limit are equal, so a person who pins the request means both.
 		case d.keepsLimit(r):
@@ -254,12 +254,12 @@ func (d *draft) limitsFor(requests size.Size) size.Limits {
 			limits.Set(r, max(limits.Get(r), lasting.Get(r)))
 		}
 	}
+	if d.history.hasLimitAboveRequest(size.Memory) && limits.MemoryBytes != d.CurrentLimits.MemoryBytes {
+		limits.Set(size.Memory, ceilDiv(limits.MemoryBytes, 1<<20)<<20) // a ratio gives odd numbers of bytes
+	}
 	for _, r := range []size.Resource{size.CPU, size.Memory} {
 		limit := cmp.Or(d.pinnedLimit(r, requests.Get(r)), limits.Get(r))
 		limits.Set(r, max(limit, d.restoredLimit(r, requests.Get(r))))
-	}
-	if d.history.hasLimitAboveRequest(size.Memory) && limits.MemoryBytes != d.CurrentLimits.MemoryBytes {
-		limits.Set(size.Memory, ceilDiv(limits.MemoryBytes, 1<<20)<<20) // a ratio gives odd numbers of bytes
 	}
 	return limits
 }
@@ -288,6 +288,8 @@ func (d *draft) keptLimit(r size.Resource, request, scaled int64) int64 {
 		return limit
 	case !d.history.hasLimitAboveRequest(r):
 		return request
+	case request < d.CurrentLimits.Get(r): // A temporary limit falls only to just above the request, and does not rise for that gap.
+		return min(request+d.policy.limitGap(r), d.CurrentLimits.Get(r))
 	case request < d.policy.bounds().high.Get(r): // The limit passes the policy's maximum only if it has to.
 		return min(request+d.policy.limitGap(r), d.policy.bounds().high.Get(r))
 	default:

@@ -129,3 +129,74 @@ func TestOverrideLetsNoFloorRaiseCPUThatTheRuleDoesNotSize(t *testing.T) {
 	require.EqualValues(t, 1500, c.follow().Target.CPUMillis)
 	require.EqualValues(t, 1500, c.follow().Target.CPUMillis)
 }
+
+func TestPinDuringASurgeIsRefusedOnlyForWhatWouldHoldItBack(t *testing.T) {
+	c := newSteady(t, has(0.4, 1, 1), "")
+	c.resize(has(2, 1, 1), c.Limits, "")
+	c.Changes[1].CPUCause, c.Changes[1].LastingCPU = reason.CPUAtLimit, cpu(400, 0)
+	pin := recommender.Pin{Size: size.Size{CPUMillis: 550}}
+
+	needs, _ := pin.Objections(&c.policy, &c.History)
+	c.pin(pin, 0)
+
+	require.Empty(t, needs)
+	require.EqualValues(t, 550, c.decide().Target.CPUMillis)
+}
+
+func TestPinIsNotRoundedBecauseAnotherResourceChangesInSteps(t *testing.T) {
+	c := newSteady(t, has(1, 1, 1), "step: {cpu: 250m}, max_change: {up: 5%}")
+	c.policy.Rule = fixed(has(1, 2, 1))
+	c.pin(recommender.Pin{Size: size.Size{CPUMillis: 1037}}, 0)
+	require.EqualValues(t, 1037, c.decide().Target.CPUMillis)
+}
+
+func TestRevertDuringASurgeIsNotGivenBack(t *testing.T) {
+	c := newSteady(t, has(8, 1, 1), "")
+	c.pin(recommender.Pin{Size: size.Size{CPUMillis: 1000}}, time.Hour)
+	c.follow()
+	c.idle(time.Hour)
+	c.resize(has(2, 1, 1), c.Limits, "")
+	c.Changes[2].CPUCause, c.Changes[2].LastingCPU = reason.CPUAtLimit, cpu(1000, 0)
+	c.policy.Modes.CPU = recommender.ModeUpOnly // Without the pin, it would still have 8 cores.
+
+	require.EqualValues(t, 8000, c.decide().Lasting.Target.RequestMillis)
+}
+
+func TestRevertToALargerSizeDoesNotDelayARescue(t *testing.T) {
+	c := newSteady(t, has(1, 4, 1), "")
+	c.killAt(4 * gib)
+	c.wait(time.Hour)
+	c.pin(recommender.Pin{Size: memoryOf(2048), Forced: c.Now}, time.Hour)
+	c.follow()
+	c.idle(2 * time.Hour)
+	require.Greater(t, c.decide().Target.MemoryBytes, 4*gib)
+}
+
+func TestRequestDoesNotCreepUpUnderALimitAtTheMaximum(t *testing.T) {
+	c := newSteady(t, has(1, 1, 1), "rule: burstable, max: {memory: 2Gi}")
+	c.Limits = size.Limits{Known: true, MemoryBytes: 2 * gib}
+	c.Changes[0].Limits = c.Limits
+	c.Usage[10].MemoryBytes = 2 * gib
+	c.follow()
+	c.idle(time.Hour)
+	require.Equal(t, c.Current.MemoryBytes, c.decide().Target.MemoryBytes)
+}
+
+func TestMinimumThatTradesMemoryForCPUGivesItBackWithItsLimit(t *testing.T) {
+	c := newSteady(t, has(2, 16, 1), "catalogue: [{cpu: 2, memory: 16Gi}, {cpu: 4, memory: 8Gi}]")
+	c.Limits = size.Limits{Known: true, CPUMillis: 8000, MemoryBytes: 16 * gib}
+	c.Changes[0].Limits = c.Limits
+	c.policy.MinHours = []recommender.Minimum{{Hours: daily(12, 13), Size: size.Size{CPUMillis: 4000}}}
+	require.Equal(t, has(4, 8, 1), c.follow().Target)
+	c.idle(2 * time.Hour)
+	require.Equal(t, c.Changes[0].Limits, c.decide().TargetLimits)
+}
+
+func TestCoupledResourceIsNotRevertedWhileTheOtherIsPinned(t *testing.T) {
+	c := newSteady(t, has(4, 3, 1), "catalogue: [{cpu: 1, memory: 2Gi}, {cpu: 1, memory: 8Gi}, {cpu: 4, memory: 8Gi}]")
+	c.Usage[10].MemoryBytes = 3 * gib
+	c.pin(recommender.Pin{Size: memoryOf(2048)}, 0)
+	require.Equal(t, has(1, 8, 1), c.follow().Target)
+	c.policy.Rule = fixed(has(4, 8, 1))
+	require.NotEqual(t, reason.PlanEnded, c.decide().Adjustments[size.CPU].Cause)
+}

@@ -159,7 +159,8 @@ func (d *draft) causeOfNeed(r size.Resource) Finding {
 // causeOfScaleDown returns the main cause of a recommended scale-down.
 func (d *draft) causeOfScaleDown(r size.Resource) Finding {
 	code := d.Adjustments[r].Cause
-	override := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == code && reason.IsOverride(code) })
+	lowers := code == reason.Pinned || reason.IsRevert(code) // A minimum only raises the resource that is coupled with this one.
+	override := d.highestFloor(r, func(f *Floor) bool { return f.Cause.Code == code && lowers })
 	switch {
 	case d.Recommended.Get(r) < min(d.Need.Get(r), d.Current.Get(r)) && d.limitedBy[r].Code == reason.PolicyMaximum:
 		return d.limitedBy[r]

@@ -79,7 +79,12 @@ var floorFuncs = []floorFunc{
 }
 
 // findFloors returns the floors in force. It leaves out those that are overruled by a pin, which is a size that a person has chosen.
-func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
+func (f *facts) findFloors(funcs []floorFunc) []Floor {
+	return f.withoutOverruled(f.allFloors(funcs))
+}
+
+// allFloors returns the floors that the functions find, including those that a pin overrules.
+func (f *facts) allFloors(funcs []floorFunc) (floors []Floor) {
 	for _, find := range funcs {
 		floors = append(floors, find(f)...)
 	}
@@ -89,7 +94,7 @@ func (f *facts) findFloors(funcs []floorFunc) (floors []Floor) {
 			floors[i] = f.withoutRaise(floor)
 		}
 	}
-	return slices.DeleteFunc(f.withoutOverruled(floors), func(floor Floor) bool { return floor.Amount <= 0 && !floor.isAlwaysReported })
+	return slices.DeleteFunc(floors, func(floor Floor) bool { return floor.Amount <= 0 && !floor.isAlwaysReported })
 }
 
 // hold returns a floor that forbids a scale-down. If the present CPU has a temporary part, the floor is temporary too, so that it does not
@@ -146,6 +151,7 @@ func (f *facts) resolve(floor Floor) Floor {
 	if r == size.Memory && floor.cap != uncapped && f.asksForMore(&floor) {
 		floor = f.cutToCap(floor)
 	}
+	raisesProtectingLimit := r == size.Memory && h.limitProtects && f.allowedLimit(r, floor.Amount) > h.capacity(r)
 	switch {
 	case !floor.Limit:
 		floor.request = floor.Amount
@@ -159,11 +165,11 @@ func (f *facts) resolve(floor Floor) Floor {
 	case !f.asksForMore(&floor): // The limit satisfies it, whatever the request.
 	case floor.Temporary: // A temporary limit can rise without its request.
 		floor.request = h.Current.Get(r)
-	case r == size.Memory && h.limitProtects && !floor.Urgent:
+	case raisesProtectingLimit && !floor.Urgent:
 		// The request follows the usage, and only the limit has to rise. But a limit changes only together with its request, so ask for one
 		// byte more, which is rounded up to the next step.
-		floor.request = h.Current.MemoryBytes + 1
-	case r == size.Memory && h.limitProtects && f.allowedLimit(r, floor.Amount) > h.capacity(r):
+		floor.request = min(h.Current.MemoryBytes+1, size.MaxMemoryBytes)
+	case raisesProtectingLimit:
 		// The raise is urgent, so the service has used all of its limit, even if no sample shows that yet. The request has to cover that.
 		floor.request = max(h.capacity(r), f.requestFor(r, f.allowedLimit(r, floor.Amount)))
 	default:
@@ -201,11 +207,18 @@ func (f *facts) cutToCap(floor Floor) Floor {
 // compareFloors sorts floors by resource. Within a resource, the floor that asks for most comes first, and among equal ones the floor that
 // lasts longest.
 func compareFloors(a, b Floor) int {
-	// A zero End means no end, so it is replaced by a time in the far future. Code and message only make the order deterministic.
+	// A zero End means no end, so it is replaced by a time in the far future. The last three terms only make the order deterministic.
 	never := time.Unix(1<<40, 0)
+	limitFirst := func(f Floor) int {
+		if f.Limit {
+			return 0
+		}
+		return 1
+	}
 	return cmp.Or(
 		cmp.Compare(a.Resource, b.Resource), cmp.Compare(b.request, a.request), cmp.Compare(b.Amount, a.Amount),
 		cmp.Or(b.End, never).Compare(cmp.Or(a.End, never)), cmp.Compare(a.Cause.Code, b.Cause.Code), cmp.Compare(a.Cause.Message, b.Cause.Message),
+		limitFirst(a)-limitFirst(b),
 	)
 }
 

@@ -117,8 +117,8 @@ func (f *facts) allowsTemporaryCPU() bool {
 		return false
 	case !f.ruleSizes(size.CPU), h.Current.CPUMillis <= 0:
 		return false
-	// The service runs in Kubernetes, or has temporary CPU at this moment.
-	case h.Pods.Known, h.hadTemporaryCPU(h.Now, h.Now):
+	// The service runs in Kubernetes, or has had temporary CPU in the last 8 days.
+	case h.Pods.Known, h.hadTemporaryCPU(h.Now.Add(-Window), h.Now):
 		return true
 	default: // A service outside Kubernetes opts in by sending signals of CPU shortage.
 		return slices.ContainsFunc(h.Incidents, func(t Incident) bool { return t.Kind.IsCPU() && h.Now.Sub(t.Time) < Window })
@@ -333,8 +333,10 @@ func (d *draft) noteLasting(without *Decision) {
 	switch {
 	case d.requestFollowsLoad():
 		d.Lasting.Target = d.underLastingLimit(target.RequestMillis)
-	case !d.hasTemporaryCPU() && !d.followsLoad(size.CPU):
-		// The surge has only begun, so a lasting raise that is due anyway counts as the lasting part of the target.
+	case d.followsLoad(size.CPU):
+	case !d.hasTemporaryCPU(), d.isReverting(size.CPU):
+		// A lasting raise that is due anyway counts as the lasting part of the target if the surge has only begun. So does a revert, which
+		// would otherwise be given back with the temporary CPU, and then be made again.
 		d.Lasting.Target = cpuOf(without.Target, without.TargetLimits).atLeast(d.lastingCPU).atMost(target)
 	}
 	// The part of a change that is allowed at once (Partial) must have no temporary CPU.

@@ -111,10 +111,16 @@ func (f *facts) usageCap() int64 {
 
 // DescribeMemoryPeak returns the result of MemoryPeak as a part of a sentence. It mentions a higher sample that is not believed.
 func (h *History) DescribeMemoryPeak(since time.Time) string {
-	peak, ignored := h.MemoryPeak(since), &h.ignoredMemory
+	peak := h.MemoryPeak(since)
+	var ignored Slot // the highest
+	for _, slot := range h.ignoredMemory {
+		if slot.Start >= since.Unix() && slot.MemoryBytes >= ignored.MemoryBytes {
+			ignored = slot
+		}
+	}
 	isHigher := ignored.MemoryBytes > peak && GiB(ignored.MemoryBytes) != GiB(peak)
 	switch {
-	case isHigher && ignored.Start >= since.Unix():
+	case isHigher:
 		return fmt.Sprintf("%s, apart from one peak of %s on %s, which is ignored until other samples confirm it",
 			GiB(peak), GiB(ignored.MemoryBytes), Date(time.Unix(ignored.Start, 0)))
 	case slices.ContainsFunc(h.Signals, func(s Signal) bool { return s.Kill && !s.Time.Before(since) }):

@@ -82,9 +82,8 @@ func oomFloors(f *facts) []Floor {
 		floor.Amount, floor.End = budget.crashLoopFloor, budget.renewed.Add(Window)
 		floor.Cause.Message += ", within 30 minutes of the last raise"
 	}
-	// The cap of the current series of raises does not apply to a higher amount. That amount is from an earlier series, and was within the
-	// cap of that series.
-	if floor.Amount <= budget.seriesCap() {
+	// The cap of the current series of raises does not apply to an amount from an earlier series, which was within the cap of that series.
+	if floor.Amount <= budget.seriesCap() && worst.MemoryBytes <= budget.killedAt {
 		floor.cap = budget.seriesCap()
 	}
 	// The floor may be below the current request. For a day after the kill, a second floor then prevents a scale-down.

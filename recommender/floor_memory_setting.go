@@ -181,7 +181,9 @@ func moreMemoryMayHelp(settings []Setting, refused time.Time, limit int64) bool 
 func (h *History) settingHasFollowedLimit(settings []Setting) bool {
 	latest := settings[len(settings)-1]
 	return slices.ContainsFunc(settings, func(then Setting) bool {
-		return latest.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool { return !s.Kill && nearly(s.reportedBytes, then.LimitBytes) })
+		return latest.hasKeptShareOf(then) && slices.ContainsFunc(h.Signals, func(s Signal) bool {
+			return !s.Kill && nearly(s.reportedBytes, then.LimitBytes) && !s.Time.After(latest.Time)
+		})
 	})
 }
 

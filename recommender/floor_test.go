@@ -58,6 +58,12 @@ func isTradedFor(p *recommender.Policy, d recommender.Decision, r size.Resource)
 	return d.Target.CPUMillis < d.Current.CPUMillis || d.Target.MemoryBytes < d.Current.MemoryBytes
 }
 
+// isHeldTrade reports whether a service keeps its size because the recommended one has more of a resource, but less of the other one.
+func isHeldTrade(d recommender.Decision, r size.Resource) bool {
+	isTrade := d.Recommended.CPUMillis < d.Current.CPUMillis || d.Recommended.MemoryBytes < d.Current.MemoryBytes
+	return isTrade && d.Recommended.Get(r) > d.Current.Get(r) && isSamePair(d.Target, d.Current)
+}
+
 // decideTwice returns the decision for a service, and the one that follows when the service has got its target.
 func decideTwice(p *recommender.Policy, h recommender.History) (first, second recommender.Decision) {
 	first = recommender.Decide(p, &h)
@@ -73,9 +79,9 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 		if isCoupled { // What holds one resource back then also holds the other, or gives it more than is recommended.
 			p.MaxChange, p.Modes, p.CoolDown, p.LowerHours = recommender.Directions[float64]{}, recommender.Modes{}, recommender.Directions[time.Duration]{}, nil
 		}
-		// Clocks differ, so a signal in the two minutes after a raise is taken for its cause, and tells who has made it.
-		if earliest := h.Changes[len(h.Changes)-1].Time.Add(2*time.Minute + time.Second); h.Now.Before(earliest) {
-			h.Now = earliest
+		waitForLastChange(h)
+		if !h.Limits.Known { // The first sign of a CPU limit also changes which raises are harmless, so the service has shown one before.
+			h.Usage[0].ThrottledSeconds = max(1, h.Usage[0].ThrottledSeconds)
 		}
 		before, next := decideTwice(p, *h)
 		requireNoLess := func(sign string, h *recommender.History, short size.Resource) {
@@ -85,6 +91,10 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 					continue
 				}
 				if r != short && isCoupled { // A coupled size may trade one resource for the other.
+					continue
+				}
+				if isCoupled && isHeldTrade(after, r) { // It needs more than before, and the only size with that much has to wait.
+					require.GreaterOrEqual(t, after.Recommended.Get(r), before.Target.Get(r), "%s: %+v\n%+v", sign, before, after)
 					continue
 				}
 				if isTradedFor(p, before, r) { // A sign that holds the other resource ends the trade, and with it the surplus.
@@ -103,6 +113,9 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 				// only that scale-down.
 				if reason.IsRevert(before.Adjustments[r].Cause) && !reason.IsRevert(after.Adjustments[r].Cause) {
 					request, limit = min(request, next.Target.Get(r)), min(limit, next.TargetLimits.Get(r))
+				}
+				if reverts(before) { // Only a revert restores a limit that is above the policy's maximum.
+					limit = min(limit, largest(p).Get(r))
 				}
 				require.GreaterOrEqual(t, after.Target.Get(r), request, "%s: %+v\n%+v", sign, before, after)
 				require.GreaterOrEqual(t, after.TargetLimits.Get(r), limit, "%s: %+v\n%+v", sign, before, after)

@@ -330,7 +330,12 @@ func (d *draft) limitToMaxChange(target size.Size) size.Size {
 	}
 	for _, within := range []sizeRange{near, wide} {
 		part := d.policy.fit(goal, d.Current, within)
-		part.Replicas = goal.Replicas
+		for _, r := range size.Resources {
+			// An amount that is allowed whole is not rounded again, as it may be a pin's.
+			if r == size.Replicas || (goal.Get(r) == target.Get(r) && !d.policy.coupled()) {
+				part.Set(r, goal.Get(r))
+			}
+		}
 		if part.CPUMillis != d.Current.CPUMillis || part.MemoryBytes != d.Current.MemoryBytes {
 			return part
 		}

@@ -92,7 +92,7 @@ type History struct {
 	// Set by readHistory.
 	traits             Traits    // the settings of the policy's rule
 	memoryPeakInWindow int64     // what MemoryPeak returns for the memory window
-	ignoredMemory      Slot      // the slot with the highest sample of memory that is not believed, as it was reported
+	ignoredMemory      []Slot    // the slots with a sample of memory that is not believed, as they were reported
 	unconfirmedCPU     int64     // the start of the only slot with CPU above the service's capacity, or 0
 	lasting            []Change  // Changes without the CPU that was added temporarily for a surge of load
 	adoptedRequests    [2]int64  // CPU and memory: an override's request that a person has since written into the manifest, or 0

@@ -360,13 +360,14 @@ func (p Pin) Objections(policy *Policy, h *History) (needs, doubts []string) {
 		needs = append(needs, fmt.Sprintf("it has %s, so %s is unlikely: millicores are written like 500m",
 			Amount(size.CPU, h.Current.CPUMillis), Amount(size.CPU, cpu)))
 	}
-	// Find the floors that the service would have without any pin, and without the signals that the policy only observes.
+	// Find the floors that a decision would weigh against this pin. They differ from those of a service without a pin, which can get
+	// temporary CPU, for example. Signals that the policy only observes do not count.
 	enforced, _ := policy.Signals.split(h)
-	unpinned := *enforced
-	unpinned.Pins = nil
-	f := newFacts(policy, readHistory(policy, &unpinned))
+	pinned := *enforced
+	pinned.Pins = []Pin{{Size: p.Size, Limits: p.Limits, AtLeast: p.AtLeast, Start: h.Now}}
+	f := newFacts(policy, readHistory(policy, &pinned))
 	var objecting []Floor
-	for _, floor := range slices.SortedFunc(slices.Values(f.findFloors(floorFuncs)), compareFloors) {
+	for _, floor := range slices.SortedFunc(slices.Values(f.allFloors(floorFuncs)), compareFloors) {
 		r, amount := floor.Resource, p.Size.Get(floor.Resource)
 		holdsWithoutEnd := floor.kind == kindHold && floor.End.IsZero()
 		isDoubt := floor.kind == kindHold || floor.Cause.Code == reason.PageCache

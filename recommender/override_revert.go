@@ -275,16 +275,17 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 	for _, period := range ended {
 		// If the service would have moved in the direction of the override anyway, there is no revert. An ordinary change then goes
 		// straight to the size that it needs.
-		goesBack[period.resource] = !period.wasDueAnyway(f.history, &wanted)
+		goesBack[period.resource] = !f.wasDueAnyway(period, &wanted)
 	}
 	keepsOverride := func(r size.Resource) bool { return f.overridePeriods[r] != nil && !goesBack[r] }
 	for _, period := range ended {
 		// If the policy couples CPU and memory, either both are reverted or neither is.
 		if r := period.resource; !slices.ContainsFunc(f.policy.movingWith(r), keepsOverride) {
 			revert := f.newRevertPin(period, f.overrideAmount(r))
-			// mayRevert lets a period with a shortage pass only if a pin has made the service smaller. Such a service may need even more
-			// than before, so its revert is only a lower bound.
-			revert.AtLeast = f.hasUsedExtra(period)
+			// A service that a pin has made smaller may need even more than before, so its revert is then only a lower bound. mayRevert lets
+			// no other period with a shortage pass.
+			needsRescue := period.hasTakenAway(f.history) && wanted.Adjustments[r].Urgent
+			revert.AtLeast = needsRescue || f.hasUsedExtra(period)
 			revert.mayNeedRestart = period.abandoned != nil
 			// Any pin that is still in force is only a lower bound, and the revert keeps it as floorPin.
 			revert.floorPin, f.pins[r] = f.pins[r], revert
@@ -294,10 +295,11 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 
 // wasDueAnyway reports whether a service would have moved in the direction of its current size without the period. The decision is the one
 // that it would get if the period had not happened.
-func (period *overridePeriod) wasDueAnyway(h *History, without *Decision) bool {
-	r, before := period.resource, period.before
+func (f *facts) wasDueAnyway(period *overridePeriod, without *Decision) bool {
+	h, r, before := f.history, period.resource, period.before
 	if current := h.Current.Get(r); current <= before.Request {
-		return current < before.Request && without.Target.Get(r) < before.Request
+		// A scale-down to the policy's maximum does not show that the service needs less. The revert stops at that maximum too.
+		return current < before.Request && without.Target.Get(r) < min(before.Request, f.policy.bounds().high.Get(r))
 	}
 	// An ordinary change would leave the limit that a rolled-back release has driven up. So if only the request would have grown, the
 	// revert is made anyway, and the request grows afterwards.
@@ -313,7 +315,9 @@ func (period *overridePeriod) wasDueAnyway(h *History, without *Decision) bool {
 // isOver reports whether no override asks for the amount of a period any more, so that a revert is due.
 func (f *facts) isOver(period *overridePeriod) bool {
 	r, current := period.resource, f.history.Current.Get(period.resource)
-	if f.exactPin(r) != nil || !f.mayOverride(r) {
+	// If the policy couples CPU and memory, a pin of either decides both.
+	isPinned := slices.ContainsFunc(f.policy.movingWith(r), func(r size.Resource) bool { return f.exactPin(r) != nil })
+	if isPinned || !f.mayOverride(r) {
 		return false
 	}
 	if period.abandoned != nil && period.hasTakenAway(f.history) {

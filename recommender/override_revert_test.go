@@ -106,6 +106,7 @@ func drawServiceAtRest(t *rapid.T) *container {
 	for i := range h.Changes {
 		c := &h.Changes[i]
 		c.CPUCause, c.MemoryCause, c.ReplicasCause, c.LastingCPU = "", "", "", recommender.CPU{}
+		c.TargetsKnown = true // Otherwise a raise that matches a later minimum is guessed to have been made for it.
 	}
 	c := &container{History: *h, policy: *p}
 	last := c.Usage[len(c.Usage)-1]
@@ -164,7 +165,7 @@ func TestPlanThatHasEndedUnusedLeavesNoTrace(t *testing.T) {
 			c.followUntilAtRest()
 		}
 
-		require.Equal(t, without.Current, with.Current, "%+v", with.decide())
+		require.Equal(t, without.Current, with.Current, "%+v\n%+v\n%v", without.decide(), with.decide(), with.Changes)
 		require.Equal(t, without.Limits, with.Limits, "%v", with.Changes)
 	})
 }

@@ -36,8 +36,7 @@ func readHistory(p *Policy, reported *History) *History {
 // Believed also returns when those releases ran, for a report that reads older usage than the history has.
 func (h *History) Believed() (*History, []RolledBackPeriod) {
 	read := new(*h)
-	_, edits := read.findImpossibleSamples()
-	edits.applyTo(read)
+	read.dropImpossibleSamples(read.findDoubtfulSamples())
 	read.resolveSignals()
 	read.dropAbandonedEvidence()
 	var periods []RolledBackPeriod

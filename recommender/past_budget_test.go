@@ -55,6 +55,18 @@ func TestNoSequenceOfInputsPassesTheCap(t *testing.T) {
 	}
 }
 
+func TestRaiseCountsAgainstTheCapAlthoughItsSlotIsDroppedLater(t *testing.T) {
+	c := newContainer(512, 512)
+	c.use(c.capacity())
+	require.EqualValues(t, 640, c.apply())
+	for _, pause := range []time.Duration{3 * time.Second, 4 * time.Hour} {
+		c.wait(pause)
+		c.use(30 * c.capacity())
+	}
+	limits := c.crash(8, time.Minute)
+	require.EqualValues(t, 4096, limits[len(limits)-1])
+}
+
 func TestWrongReportsStopAtEightTimesUntilAPersonActs(t *testing.T) {
 	for name, test := range map[string]struct {
 		limits size.Limits

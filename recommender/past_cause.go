@@ -162,8 +162,10 @@ func (b *memoryBudget) isWithin(change *Change, most int64) bool {
 // if its slot (ten minutes of usage) had not ended at that time, because the slot may still have had any lower value.
 func (h *History) memoryPeakUntil(end time.Time) int64 {
 	peak := memoryPeak(h.asOf(end.Add(time.Second)).Usage)
-	if start := h.ignoredMemory.Start; start >= end.Add(-resizeTime).Truncate(SlotLength).Unix() && start <= end.Unix() {
-		return max(peak, h.ignoredMemory.MemoryBytes)
+	for _, slot := range h.ignoredMemory {
+		if slot.Start >= end.Add(-resizeTime).Truncate(SlotLength).Unix() && slot.Start <= end.Unix() {
+			peak = max(peak, slot.MemoryBytes)
+		}
 	}
 	return peak
 }

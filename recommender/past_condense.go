@@ -101,9 +101,11 @@ func cpuChangesToKeep(changes []Change) []bool {
 			continue
 		}
 		change, cpu, before := &authored[i], lasting[i].cpu(), lasting[i-1].cpu()
-		// A person's change replaces the owner's size, and a raise by an unknown author lifts it.
+		// A person's change replaces the owner's size, and a raise by an unknown author lifts it. What counts is the lasting CPU, which may
+		// rise in a change that lowers temporary CPU.
 		ownersCPUAfter := ownersCPU
 		if rc, ok := byIndex[i]; ok {
+			rc.from, rc.to = lasting[i-1].amount(size.CPU), lasting[i].amount(size.CPU)
 			ownersCPUAfter = nextOwnersCPU(ownersCPU, rc)
 		}
 		isFirstCause := change.CPUCause != "" && !hasCauses // From then on, a raise without a cause counts as a person's.

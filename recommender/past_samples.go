@@ -51,23 +51,31 @@ type doubtfulSamples struct {
 
 // dropImplausibleSamples takes the samples that are not believed out of the history.
 func (h *History) dropImplausibleSamples() {
-	found, edits := h.findImpossibleSamples()
-	h.ignoreUnconfirmedMemory(slices.DeleteFunc(found.memory, edits.lacksMemory), edits)
+	found := h.findDoubtfulSamples()
+	if h.dropImpossibleSamples(found) {
+		found = h.findDoubtfulSamples() // A dropped sample confirms no other, and does not make a start look longer.
+	}
+	edits := slotEdits{}
+	h.ignoreUnconfirmedMemory(found.memory, edits)
 	// The only slot with CPU above the capacity may be the beginning of a surge, which must not meet a scale-down. So it stays in the
 	// history as the load of its time, and is only left out of what rules get for a size that lasts.
-	if above := slices.DeleteFunc(found.cpu, edits.lacksCPU); len(above) == 1 {
-		h.unconfirmedCPU = above[0].Start
+	if len(found.cpu) == 1 {
+		h.unconfirmedCPU = found.cpu[0].Start
 	}
 	edits.applyTo(h)
 }
 
-// findImpossibleSamples returns all doubtful samples, and the edits that drop the impossible ones.
-func (h *History) findImpossibleSamples() (found doubtfulSamples, edits slotEdits) {
+func (h *History) findDoubtfulSamples() (found doubtfulSamples) {
 	older := slotsFrom(h.OlderUsage, h.Now.Add(-h.traits.MemoryWindow).Unix())
 	for _, slots := range [][]Slot{older, h.Usage, h.OlderStart} {
 		found.search(h, slots)
 	}
-	edits = slotEdits{}
+	return found
+}
+
+// dropImpossibleSamples takes the glitches among the doubtful samples out of the history, and reports whether there were any.
+func (h *History) dropImpossibleSamples(found doubtfulSamples) bool {
+	edits := slotEdits{}
 	for _, slot := range slices.Concat(found.peaksAboveLimit, glitches(found.impossiblePeaks, len(h.Usage))) {
 		edits.of(slot).dropCPUPeak()
 	}
@@ -75,10 +83,11 @@ func (h *History) findImpossibleSamples() (found doubtfulSamples, edits slotEdit
 		edits.of(slot).dropCPU()
 	}
 	for _, slot := range glitches(found.impossibleMemory, len(h.Usage)) {
-		h.noteIgnoredMemory(slot)
+		h.ignoredMemory = append(h.ignoredMemory, *slot)
 		edits.of(slot).dropMemory()
 	}
-	return found, edits
+	edits.applyTo(h)
+	return len(edits) > 0
 }
 
 // search adds the doubtful samples among some slots of the history.
@@ -207,14 +216,7 @@ func (h *History) ignoreUnconfirmedMemory(above []*Slot, edits slotEdits) {
 	default:
 		edits.of(highest).dropMemory()
 	}
-	h.noteIgnoredMemory(highest)
-}
-
-// noteIgnoredMemory remembers the highest sample of memory that is not believed, so that explanations can mention it.
-func (h *History) noteIgnoredMemory(slot *Slot) {
-	if slot.MemoryBytes >= h.ignoredMemory.MemoryBytes {
-		h.ignoredMemory = *slot
-	}
+	h.ignoredMemory = append(h.ignoredMemory, *highest)
 }
 
 // dropMemory makes the memory of the slot unknown.
@@ -239,10 +241,6 @@ func (e slotEdits) of(slot *Slot) *Slot {
 	}
 	return e[slot]
 }
-
-func (e slotEdits) lacksMemory(slot *Slot) bool { return e[slot] != nil && e[slot].MemoryBytes == 0 }
-
-func (e slotEdits) lacksCPU(slot *Slot) bool { return e[slot] != nil && e[slot].CPUMillis == 0 }
 
 // applyTo replaces those lists of slots in a history that have an edit.
 func (e slotEdits) applyTo(h *History) {

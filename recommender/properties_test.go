@@ -50,10 +50,12 @@ func isSamePair(a, b size.Size) bool {
 	return a.CPUMillis == b.CPUMillis && a.MemoryBytes == b.MemoryBytes
 }
 
-// mustReturnTemporaryCPU reports whether a service gives temporary CPU back because its mode allows no change of CPU any more.
+// mustReturnTemporaryCPU reports whether a service has temporary CPU although its mode allows no change of CPU any more. Its CPU may then
+// only fall to the lasting amount.
 func mustReturnTemporaryCPU(d recommender.Decision, r size.Resource) bool {
 	isForbidden := d.Modes.CPU == recommender.ModeOff || d.Modes.CPU == recommender.ModeObserveOnly
-	return isForbidden && d.Adjustments[r].Cause == reason.CPUGivenBack
+	hasTemporary := d.Lasting != recommender.LastingCPU{} && d.Lasting.Current != cpu(d.Current.CPUMillis, d.CurrentLimits.CPUMillis)
+	return r == size.CPU && isForbidden && hasTemporary
 }
 
 // requireNotLowered checks that a target takes nothing away, apart from what an override asks for and from forbidden temporary CPU.
@@ -67,13 +69,22 @@ func requireNotLowered(t *rapid.T, d recommender.Decision, r size.Resource) {
 	}
 }
 
+// waitForLastChange lets time pass until a new signal is about the present size. Clocks differ, so a signal in the two minutes after a
+// raise is taken for its cause.
+func waitForLastChange(h *recommender.History) {
+	if earliest := h.Changes[len(h.Changes)-1].Time.Add(2*time.Minute + time.Second); h.Now.Before(earliest) {
+		h.Now = earliest
+	}
+}
+
 func TestKilledServiceGetsMoreMemoryAtOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
+		waitForLastChange(h)
 		p.Modes = recommender.Modes{} // who only looks on rescues nobody
 		had := capacityIn(h.Current, h.Limits)
 		isKill := rapid.Bool().Draw(t, "killed") || len(h.Settings) > 0 // More memory does not end the refusals of a fixed setting.
-		h.Signals = append(h.Signals, recommender.Signal{Time: h.Now.Add(-time.Second), Kill: isKill, MemoryBytes: had})
+		h.Signals = append(h.Signals, recommender.Signal{Time: h.Now, Kill: isKill, MemoryBytes: had})
 		if len(h.Releases) > 0 { // The signal is from the release that runs.
 			h.Releases[len(h.Releases)-1].Releases[0].ShortBytes = had
 		}
@@ -97,7 +108,18 @@ func TestUsedMemoryIsNotTakenAway(t *testing.T) {
 		var peak int64
 		above := []int64{0, 0}
 		_, rolledBack := h.Believed() // What such a release has used is not needed any more.
-		for _, slot := range h.Since(h.Now.Add(-8 * day)) {
+		window := 8 * day
+		if followsUsage := d.ManifestMemoryBytes > 0; followsUsage && d.TargetLimits.MemoryBytes == 0 {
+			window = p.Traits().RequestWindow // No limit keeps it from an older peak.
+		}
+		if reason.IsRevert(d.Adjustments[size.Memory].Cause) { // It had the earlier size in spite of what it had used until then.
+			for _, change := range h.Changes {
+				if change.Size.MemoryBytes <= d.Target.MemoryBytes {
+					window = min(window, h.Now.Sub(change.Time))
+				}
+			}
+		}
+		for _, slot := range h.Since(h.Now.Add(-window)) {
 			start := time.Unix(slot.Start, 0)
 			overlaps := func(p recommender.RolledBackPeriod) bool {
 				return start.Before(p.To) && start.Add(recommender.SlotLength).After(p.From)
@@ -208,7 +230,13 @@ func TestOneOddRowChangesNothing(t *testing.T) {
 		i := len(h.Usage) - rapid.IntRange(1, len(h.Usage)).Draw(t, "slots ago")
 		odd, missing := &h.Usage[i], &without.Usage[i]
 		odd.CPUPeakMillis, missing.CPUPeakMillis = size.MaxCPUMillis, 0
-		if rapid.Bool().Draw(t, "the whole row") {
+		// A raise without a stored cause may have been made for the memory of its own slot, before that was known to be odd. It then counts
+		// against the cap on raises.
+		mayHaveRaised := slices.ContainsFunc(h.Changes, func(c recommender.Change) bool {
+			age := c.Time.Sub(time.Unix(odd.Start, 0))
+			return 0 <= age && age < slot+2*time.Minute
+		})
+		if rapid.Bool().Draw(t, "the whole row") && !mayHaveRaised {
 			odd.CPUMillis, odd.CPUTotalMillis, odd.MemoryBytes = size.MaxCPUMillis, size.MaxCPUMillis, size.MaxMemoryBytes
 			missing.CPUMillis, missing.CPUTotalMillis, missing.MemoryBytes, missing.CPUReplicas, missing.MemoryReplicas = 0, 0, 0, 0, 0
 		}
@@ -271,8 +299,12 @@ func TestRecommendedSizeIsOneThatThereIs(t *testing.T) {
 				unrounded.Set(r, d.Recommended.Get(r))
 			}
 		}
-		if i := slices.IndexFunc(h.Changes, func(c recommender.Change) bool { return isSamePair(c.Size, d.Recommended) }); i >= 0 && reverts(d) {
-			unrounded = h.Changes[i].Size
+		hasRevert := slices.ContainsFunc(d.Floors, func(f recommender.Floor) bool { return reason.IsRevert(f.Cause.Code) })
+		had := func(r size.Resource) bool {
+			return slices.ContainsFunc(h.Changes, func(c recommender.Change) bool { return c.Size.Get(r) == d.Recommended.Get(r) })
+		}
+		if hasRevert && had(size.CPU) && had(size.Memory) {
+			unrounded.CPUMillis, unrounded.MemoryBytes = d.Recommended.CPUMillis, d.Recommended.MemoryBytes
 		}
 		requireExists(t, p, h.Current, unrounded, d.Recommended)
 		requireExists(t, p, h.Current, unrounded, d.Target)
@@ -376,6 +408,7 @@ func TestAskedAgainTheAnswerStays(t *testing.T) {
 		for d.Target != again.Target {
 			steps := slices.DeleteFunc(furtherSteps(h, d, again), func(step furtherStep) bool { return slices.Contains(taken, step) })
 			require.NotEmpty(t, steps, "%+v\n%+v", d, again)
+			t.Logf("%s: %+v", steps[0], d)
 			taken = append(taken, steps[0])
 			applyTarget(h, again)
 			d, again = again, recommender.Decide(p, h)
@@ -408,17 +441,37 @@ func furtherSteps(h *recommender.History, first, second recommender.Decision) (s
 	if isJudgedAnew && getsMore {
 		steps = append(steps, "memory is judged anew")
 	}
+	hadMore := slices.ContainsFunc(h.Changes[:len(h.Changes)-1], func(c recommender.Change) bool {
+		return capacityIn(c.Size, c.Limits) >= capacityIn(first.Target, first.TargetLimits)
+	})
+	raisesCapacity := capacityIn(first.Target, first.TargetLimits) > capacityIn(first.Current, first.CurrentLimits)
+	if raisesCapacity && hadMore && getsMore {
+		steps = append(steps, "a raise that undoes a scale-down moves the caps on raises")
+	}
+	if first.Target.CPUMillis > first.Current.CPUMillis && second.Target.Replicas < first.Target.Replicas {
+		steps = append(steps, "replicas are removed only once the others have the CPU for their load")
+	}
+	if first.Target.Replicas < first.Current.Replicas && second.Need.CPUMillis > first.Need.CPUMillis {
+		steps = append(steps, "the replicas that are left need more CPU")
+	}
+	// An eviction counts only up to the limit, and a limit that keeps its ratio grows with each raise for one.
+	wasEvictedAbove := slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool {
+		return t.Kind == recommender.IncidentEviction && t.MemoryBytes > second.Current.MemoryBytes
+	})
+	if raisesCapacity && wasEvictedAbove && second.Adjustments[size.Memory].Cause == reason.EvictedForMemory {
+		steps = append(steps, furtherStep("more of an eviction counts under the limit that goes with "+second.Current.String()))
+	}
 	if lowersOnlyRequest(size.CPU) || lowersOnlyRequest(size.Memory) {
 		steps = append(steps, "the request leaves its limit")
 	}
 	return steps
 }
 
-// applyTarget gives a service its target, and lets a minute pass.
+// applyTarget gives a service its target a second after the decision, and lets a minute pass.
 func applyTarget(h *recommender.History, d recommender.Decision) {
 	if d.Changes() {
 		change := d.Applied()
-		change.Time, change.TargetsKnown = h.Now, true
+		change.Time, change.TargetsKnown = h.Now.Add(time.Second), true
 		h.Changes, h.Current, h.Limits = append(h.Changes, change), d.Target, d.TargetLimits
 	}
 	h.Now = h.Now.Add(time.Minute)

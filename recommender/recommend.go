@@ -219,17 +219,19 @@ func (d *draft) overrideCause(r size.Resource) string {
 	// If the policy couples CPU and memory, a pin or a minimum for one of them is also the cause of the change of the other.
 	moving := d.policy.movingWith(r)
 	// A pin or a minimum has ended, and the resource returns to its earlier amount.
-	hasOwnCause := d.isUrgent(r) || (d.exactPin(r) != nil && !d.isReverting(r))
+	isUrgentRaise := d.isUrgent(r) && d.raises(r)
+	hasOwnCause := isUrgentRaise || (d.exactPin(r) != nil && !d.isReverting(r))
 	if i := slices.IndexFunc(moving, d.isReverting); i >= 0 && !hasOwnCause {
 		return d.endCode(moving[i])
 	}
-	if !d.raises(r) {
-		if d.followsPin(r) {
-			return reason.Pinned
-		}
+	if !d.raises(r) && d.followsPin(r) {
+		return reason.Pinned
+	}
+	if !slices.ContainsFunc(moving, d.raises) {
 		return ""
 	}
-	// A raise is for a pin or a minimum if the floor that sets the amount comes from one.
+	// A raise is for a pin or a minimum if the floor that sets the amount comes from one. So is a scale-down that comes with that raise, as
+	// the next size of a catalogue may have less of the other resource.
 	for _, other := range moving {
 		floor := d.highestFloor(other, func(f *Floor) bool { return f.Decides && d.asksForMore(f) })
 		switch {

@@ -75,7 +75,7 @@ new_seeds = $(shell shuf -i 2-1000000000 -n $1)
 test-properties: ## Run the quick properties of the recommender with each of SEEDS.
 	@for seed in $(SEEDS); do \
 	  echo "RAPID_SEED=$$seed"; \
-	  RAPID_SEED=$$seed $(call go_test,quick) $(call only_matching,rapid\.Check,./recommender) ./recommender $(ARGS) || exit; \
+	  RAPID_SEED=$$seed $(call go_test,quick) $(call only_matching,rapid\.(Make)?Check,./recommender) ./recommender $(ARGS) || exit; \
 	done
 
 NEW_SEED := $(call new_seeds,1)

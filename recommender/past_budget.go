@@ -38,6 +38,8 @@ type memoryBudget struct {
 	history *History
 	advised bool // the policy follows the advice of an outside recommender, and not the usage
 
+	uselessRefusals []Signal // those that more memory would not have prevented; they are not among the history's signals
+
 	capacity       int64  // what the service had at the point that the replay has reached
 	ownersCapacity int64  // what a person last chose
 	anchor         int64  // what the caps count from: the capacity that a person or a kill last set, at least the owner's
@@ -71,6 +73,7 @@ func (f *facts) memoryBudget() *memoryBudget {
 func newMemoryBudget(f *facts) *memoryBudget {
 	h := f.history
 	b := &memoryBudget{policy: f.policyForLimits, history: h, advised: f.ruleNeed.Advised, capacity: h.capacity(size.Memory)}
+	b.uselessRefusals = f.uselessRefusals
 	changes := h.chosenChanges()
 	if len(changes) > 0 {
 		b.capacity = changes[0].capacity(size.Memory)

@@ -84,7 +84,7 @@ func (b *memoryBudget) causeOf(change *Change) changeCause {
 //  1. The service has thrashed at its capacity, no kill demands more, and the raise is by at most half (thrashingBumpRatio).
 //  2. The raise goes beyond the cap of the series, so it came from something without a cap.
 //  3. The service is in a crash loop. Or a kill demands more, and the raise goes to at most twice that demand.
-//  4. The raise matches a configured amount of memory, or the usage at an eviction.
+//  4. The raise matches a configured amount of memory, the usage at an eviction, or a refusal that no longer counts.
 //  5. Usage was above 60 % (busyMemory), or is no longer known, and the raise is by at most half (mostHeadroom).
 //  6. The raise goes no higher than the capacity before a recent scale-down.
 //  7. Usage has filled the limit, and the raise goes to at most 1.5 times that usage.
@@ -159,19 +159,20 @@ func (b *memoryBudget) isWithin(change *Change, most int64) bool {
 }
 
 // memoryPeakUntil returns the highest memory usage that a decision at the given time may have seen. A sample that is not believed now counts
-// if its slot (ten minutes of usage) had not ended at that time, because the slot may still have had any lower value.
+// in two cases. Its slot (ten minutes of usage) had not ended at that time, and may still have had any lower value. Or there were several
+// such samples, which were believed while they made up a large share of all.
 func (h *History) memoryPeakUntil(end time.Time) int64 {
 	peak := memoryPeak(h.asOf(end.Add(time.Second)).Usage)
-	for _, slot := range h.ignoredMemory {
-		if slot.Start >= end.Add(-resizeTime).Truncate(SlotLength).Unix() && slot.Start <= end.Unix() {
-			peak = max(peak, slot.MemoryBytes)
-		}
+	ignored := slices.DeleteFunc(slices.Clone(h.ignoredMemory), func(s Slot) bool { return s.Start > end.Unix() })
+	if len(ignored) == 1 && ignored[0].Start < end.Add(-resizeTime).Truncate(SlotLength).Unix() {
+		return peak
 	}
-	return peak
+	return max(peak, memoryPeak(ignored))
 }
 
-// reportedNeeds returns the capacities that two kinds of evidence may have asked for at the time of a change: evictions for memory, and
-// settings, which say how much memory the program in the container is configured to use, such as for its heap.
+// reportedNeeds returns the capacities that three kinds of evidence may have asked for at the time of a change: evictions for memory,
+// settings, which say how much memory the program in the container is configured to use, such as for its heap, and refusals of which only
+// a later setting has shown that more memory does not help.
 func (b *memoryBudget) reportedNeeds(change *Change) (needs []int64) {
 	h, latest := b.history, change.Time.Add(resizeTime)
 	for i := range h.Settings {
@@ -183,6 +184,11 @@ func (b *memoryBudget) reportedNeeds(change *Change) (needs []int64) {
 	}
 	for _, eviction := range h.incidentsOf(IncidentEviction, change.Time.Add(-h.traits.MemoryWindow), latest) {
 		needs = append(needs, times(b.limitRatio(change), h.usageAtEviction(eviction)))
+	}
+	for _, refusal := range b.uselessRefusals {
+		if refusal.Time.Before(latest) && nearly(refusal.MemoryBytes, b.capacity) {
+			needs = append(needs, times(clearance, refusal.MemoryBytes))
+		}
 	}
 	return needs
 }

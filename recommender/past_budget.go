@@ -118,8 +118,9 @@ func newMemoryBudget(f *facts) *memoryBudget {
 func replayTime(signal Signal, changes []Change) time.Time {
 	i, _ := slices.BinarySearchFunc(changes, signal.Time.Add(-resizeTime), func(c Change, t time.Time) int { return c.Time.Compare(t) })
 	for i = max(i, 1); i < len(changes) && changes[i].Time.Before(signal.Time); i++ {
-		from := changes[i-1].capacity(size.Memory)
-		if changes[i].capacity(size.Memory) > from && nearly(signal.MemoryBytes, from) {
+		from, to := changes[i-1].capacity(size.Memory), changes[i].capacity(size.Memory)
+		// A raise may be so small that a signal at the new capacity is near the old one too.
+		if to > max(from, signal.MemoryBytes) && nearly(signal.MemoryBytes, from) {
 			return changes[i].Time
 		}
 	}

@@ -67,6 +67,15 @@ func TestRaiseCountsAgainstTheCapAlthoughItsSlotIsDroppedLater(t *testing.T) {
 	require.EqualValues(t, 4096, limits[len(limits)-1])
 }
 
+func TestKillJustAfterATinyRaiseIsNotTakenForItsCause(t *testing.T) {
+	c := newContainer(2048, 4096)
+	c.policy.Rule = rules["burstable"]
+	wrongEviction(c)
+	require.EqualValues(t, 4112, c.applyWithCause())
+	limits := c.crash(6, 3*time.Second)
+	require.EqualValues(t, 8*4096, limits[len(limits)-1])
+}
+
 func TestWrongReportsStopAtEightTimesUntilAPersonActs(t *testing.T) {
 	for name, test := range map[string]struct {
 		limits size.Limits

@@ -112,8 +112,11 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 				// A revert is a step of its own, and the scale-down that was due anyway follows at once. A sign that ends the revert leaves
 				// only that scale-down.
 				if reason.IsRevert(before.Adjustments[r].Cause) && !reason.IsRevert(after.Adjustments[r].Cause) {
-					request = min(request, before.Recommended.Get(r), next.Target.Get(r))
-					limit = min(limit, before.RecommendedLimits.Get(r), next.TargetLimits.Get(r))
+					request, limit = min(request, next.Target.Get(r)), min(limit, next.TargetLimits.Get(r))
+				}
+				// A scale-down waits if an override would soon undo it. The sign may leave a smaller one, which need not wait.
+				if slices.Contains(reasonCodes(before), reason.PlanAhead) {
+					request, limit = min(request, before.Recommended.Get(r)), min(limit, before.RecommendedLimits.Get(r))
 				}
 				if reverts(before) { // Only a revert restores a limit that is above the policy's maximum.
 					limit = min(limit, largest(p).Get(r))

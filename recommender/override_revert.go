@@ -451,7 +451,7 @@ func (f *facts) isReverting(r size.Resource) bool { return f.pins[r] != nil && f
 // replicas that were added for a sale. The result is an ordinary change, to which all floors and guardrails apply.
 func (f *facts) revertUnsizedResources() {
 	for r, period := range f.overridePeriods {
-		if r := size.Resource(r); period != nil && !f.ruleSizes(r) {
+		if r := size.Resource(r); period != nil && !f.ruleSizes(r) && f.exactPin(r) == nil {
 			f.revertsUnsized[r] = true
 			before := period.before.Request
 			f.ruleNeed.Set(r, before, fmt.Sprintf("its rule does not size %s, and before a pin or a minimum it had %s", r, Amount(r, before)))

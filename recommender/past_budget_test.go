@@ -71,7 +71,7 @@ func TestKillJustAfterATinyRaiseIsNotTakenForItsCause(t *testing.T) {
 	c := newContainer(2048, 4096)
 	c.policy.Rule = rules["burstable"]
 	wrongEviction(c)
-	require.EqualValues(t, 4112, c.applyWithCause())
+	require.EqualValues(t, 4112, c.apply())
 	limits := c.crash(6, 3*time.Second)
 	require.EqualValues(t, 8*4096, limits[len(limits)-1])
 }

@@ -200,3 +200,13 @@ func TestCoupledResourceIsNotRevertedWhileTheOtherIsPinned(t *testing.T) {
 	c.policy.Rule = fixed(has(4, 8, 1))
 	require.NotEqual(t, reason.PlanEnded, c.decide().Adjustments[size.CPU].Cause)
 }
+
+func TestMemoryThatAPinHasTakenComesBackAlthoughItsCPUIsNeeded(t *testing.T) {
+	c := newSteady(t, has(1, 8, 1), "catalogue: [{cpu: 1, memory: 8Gi}, {cpu: 2, memory: 2Gi}, {cpu: 4, memory: 8Gi}]")
+	c.pin(recommender.Pin{Size: pair(2, 2)}, time.Hour)
+	require.Equal(t, has(2, 2, 1), c.follow().Target)
+	c.idle(2 * time.Hour)
+	c.Usage[len(c.Usage)-1].CPUMillis = 1500
+	c.policy.Modes.Memory = recommender.ModeUpOnly // Without the pin, it would still have 8 GiB.
+	require.Equal(t, 8*gib, c.decide().Target.MemoryBytes)
+}

@@ -278,18 +278,24 @@ func (f *facts) revertEndedOverrides(original *History, decide func(*History) De
 		goesBack[period.resource] = !f.wasDueAnyway(period, &wanted)
 	}
 	keepsOverride := func(r size.Resource) bool { return f.overridePeriods[r] != nil && !goesBack[r] }
+	isStillOverridden := func(r size.Resource) bool { return f.overridePeriods[r] != nil && !f.isOver(f.overridePeriods[r]) }
 	for _, period := range ended {
-		// If the policy couples CPU and memory, either both are reverted or neither is.
-		if r := period.resource; !slices.ContainsFunc(f.policy.movingWith(r), keepsOverride) {
-			revert := f.newRevertPin(period, f.overrideAmount(r))
-			// A service that a pin has made smaller may need even more than before, so its revert is then only a lower bound. mayRevert lets
-			// no other period with a shortage pass.
-			needsRescue := period.hasTakenAway(f.history) && wanted.Adjustments[r].Urgent
-			revert.AtLeast = needsRescue || f.hasUsedExtra(period)
-			revert.mayNeedRestart = period.abandoned != nil
-			// Any pin that is still in force is only a lower bound, and the revert keeps it as floorPin.
-			revert.floorPin, f.pins[r] = f.pins[r], revert
+		r, moving := period.resource, f.policy.movingWith(period.resource)
+		isRaise, goesAlone := period.hasTakenAway(f.history), slices.ContainsFunc(moving, keepsOverride)
+		// If the policy couples CPU and memory, either both are reverted or neither is. But what an override has taken away comes back as
+		// soon as neither is asked for any more.
+		mayGoAlone := isRaise && !slices.ContainsFunc(moving, isStillOverridden)
+		if !goesBack[r] || (goesAlone && !mayGoAlone) {
+			continue
 		}
+		revert := f.newRevertPin(period, f.overrideAmount(r))
+		// A service that a pin has made smaller may need even more than before, so its revert is then only a lower bound. mayRevert lets no
+		// other period with a shortage pass.
+		needsRescue := isRaise && wanted.Adjustments[r].Urgent
+		revert.AtLeast = goesAlone || needsRescue || f.hasUsedExtra(period)
+		revert.mayNeedRestart = period.abandoned != nil
+		// Any pin that is still in force is only a lower bound, and the revert keeps it as floorPin.
+		revert.floorPin, f.pins[r] = f.pins[r], revert
 	}
 }
 

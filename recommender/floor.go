@@ -280,7 +280,9 @@ func (d *draft) incidentFloorAt(r size.Resource, highest *Floor) *Floor {
 		return nil
 	}
 	return d.highestFloor(r, func(f *Floor) bool {
-		return reason.Risk(f.Cause.Code) != "" && f.request > 0 && d.policy.roundUp(r, f.request) >= highest.request
+		// Below the policy's minimum, it is that minimum which raises the request, and not the rounding.
+		roundsToHighest := f.request > d.policy.Min.Get(r) && d.policy.roundUp(r, f.request) >= highest.request
+		return reason.Risk(f.Cause.Code) != "" && roundsToHighest
 	})
 }
 

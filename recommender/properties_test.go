@@ -454,6 +454,13 @@ func furtherSteps(h *recommender.History, first, second recommender.Decision) (s
 	if first.Target.Replicas < first.Current.Replicas && second.Need.CPUMillis > first.Need.CPUMillis {
 		steps = append(steps, "the replicas that are left need more CPU")
 	}
+	// A size is recorded only when all replicas have it, so a sample just before a raise may be from a replica that had it already.
+	wasAboveLimit := slices.ContainsFunc(h.Since(h.Now.Add(-3*slot)), func(s recommender.Slot) bool {
+		return first.CurrentLimits.CPUMillis > 0 && s.CPUMillis > 2*first.CurrentLimits.CPUMillis
+	})
+	if wasAboveLimit && first.TargetLimits.CPUMillis > first.CurrentLimits.CPUMillis && second.Target.CPUMillis > first.Target.CPUMillis {
+		steps = append(steps, "a sample that was impossible fits the new limit")
+	}
 	// An eviction counts only up to the limit, and a limit that keeps its ratio grows with each raise for one.
 	wasEvictedAbove := slices.ContainsFunc(h.Incidents, func(t recommender.Incident) bool {
 		return t.Kind == recommender.IncidentEviction && t.MemoryBytes > second.Current.MemoryBytes

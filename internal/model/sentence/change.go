@@ -84,7 +84,10 @@ func (c Change) Following(r *tidemarkv1.Recommendation) Change {
 	asked := changeTo(r, c.Resource, r.GetRecommended(), r.GetRecommendedLimits())
 	explained := c
 	explained.Cause = asked.Cause
-	if asked.Cause == nil || asked.direction() != explained.direction() {
+	// If the policy couples CPU and memory, the first part of a scale-down may be a raise. Only the target goes in that direction.
+	target := changeTo(r, c.Resource, r.GetTarget(), r.GetTargetLimits())
+	isAsked := explained.direction() == asked.direction() || explained.direction() == target.direction()
+	if asked.Cause == nil || !isAsked {
 		return c
 	}
 	return explained

@@ -433,10 +433,12 @@ func furtherSteps(h *recommender.History, first, second recommender.Decision) (s
 	getsMore := first.Target.MemoryBytes != first.Current.MemoryBytes && second.Target.MemoryBytes > first.Target.MemoryBytes
 	// Some agents set only requests, and scale the limit with them. So a higher limit takes its request up in proportion, and a request that
 	// equals its limit first falls only as far as that limit could. The limit then stays without that request.
-	lowersOnlyRequest := func(r size.Resource) bool {
+	isApart := func(r size.Resource) bool {
 		before, limit := first.CurrentLimits.Get(r), first.TargetLimits.Get(r)
-		isApart := limit > first.Target.Get(r) && (limit > before || before == first.Current.Get(r))
-		return isApart && second.TargetLimits.Get(r) == limit && second.Target.Get(r) < first.Target.Get(r)
+		return limit > first.Target.Get(r) && (limit > before || before == first.Current.Get(r))
+	}
+	lowersOnlyRequest := func(r size.Resource) bool {
+		return isApart(r) && second.TargetLimits.Get(r) == first.TargetLimits.Get(r) && second.Target.Get(r) < first.Target.Get(r)
 	}
 	if isJudgedAnew && getsMore {
 		steps = append(steps, "memory is judged anew")
@@ -448,8 +450,9 @@ func furtherSteps(h *recommender.History, first, second recommender.Decision) (s
 	if raisesCapacity && hadMore && getsMore {
 		steps = append(steps, "a raise that undoes a scale-down moves the caps on raises")
 	}
-	if first.Target.CPUMillis > first.Current.CPUMillis && second.Target.Replicas < first.Target.Replicas {
-		steps = append(steps, "replicas are removed only once the others have the CPU for their load")
+	keepsMoreCPU := first.Target.CPUMillis > first.Current.CPUMillis || isApart(size.CPU)
+	if keepsMoreCPU && second.Target.Replicas < first.Target.Replicas {
+		steps = append(steps, "replicas are removed only once the others are sure to have the CPU for their load")
 	}
 	if first.Target.Replicas < first.Current.Replicas && second.Need.CPUMillis > first.Need.CPUMillis {
 		steps = append(steps, "the replicas that are left need more CPU")

@@ -186,8 +186,8 @@ func (b *memoryBudget) reportedNeeds(change *Change) (needs []int64) {
 		needs = append(needs, times(b.limitRatio(change), h.usageAtEviction(eviction)))
 	}
 	for _, refusal := range b.uselessRefusals {
-		if refusal.Time.Before(latest) && nearly(refusal.MemoryBytes, b.capacity) {
-			needs = append(needs, times(clearance, refusal.MemoryBytes))
+		if need := times(clearance, refusal.MemoryBytes); refusal.Time.Before(latest) && need > b.capacity {
+			needs = append(needs, need)
 		}
 	}
 	return needs

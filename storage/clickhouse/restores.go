@@ -3,6 +3,7 @@ package clickhouse
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -53,7 +54,7 @@ func (db *DB) noticeNewUUID(ctx context.Context) (time.Time, error) {
 	var (
 		uuid              string
 		defined, recorded time.Time
-		isRecorded        bool
+		times             []time.Time
 	)
 	// With shards, look at the table with the rows. The Distributed table in front of it gets a new UUID with each migration.
 	database := Schema{Database: db.config.Database, Sharded: sharded}.localDatabase()
@@ -61,9 +62,13 @@ func (db *DB) noticeNewUUID(ctx context.Context) (time.Time, error) {
 	if err := db.scanOne(ctx, sql, &uuid, &defined); err != nil || uuid == "" {
 		return time.Time{}, err
 	}
-	sql = fmt.Sprintf("SELECT toBool(count()), min(restored_at) FROM %s WHERE table_uuid = %s", db.table(restoresTable), quoteText(uuid))
-	if err := db.scanOne(ctx, sql, &isRecorded, &recorded); err != nil || isRecorded {
-		return recorded, err
+	// Each shard may have a row for the UUID, from its own migration.
+	sql = fmt.Sprintf("SELECT restored_at FROM %s WHERE table_uuid = %s", db.table(restoresTable), quoteText(uuid))
+	if err := db.scan(ctx, sql, func() { times = append(times, recorded) }, &recorded); err != nil {
+		return time.Time{}, err
+	}
+	if len(times) > 0 {
+		return slices.MinFunc(times, time.Time.Compare), nil
 	}
 	// The UUID is new, so the time of the table's definition is that of the restore. Store it, because the next ALTER changes that time,
 	// which must not look like another restore.

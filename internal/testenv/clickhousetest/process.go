@@ -10,11 +10,14 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"os/signal"
 	"regexp"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/tidemark-project/tidemark/internal/testenv"
@@ -54,7 +57,8 @@ func (e *Engine) Start(tb testing.TB) {
 	stdout, err := command.StdoutPipe()
 	require.NoError(tb, err)
 	require.NoError(tb, command.Start())
-	e.Stop = sync.OnceFunc(func() { require.NoError(tb, errors.Join(stdin.Close(), command.Wait())) })
+	// OnceFunc would turn the FailNow of require into a panic, which ends the other tests too.
+	e.Stop = sync.OnceFunc(func() { assert.NoError(tb, errors.Join(stdin.Close(), command.Wait())) })
 	tb.Cleanup(e.Stop)
 	_, err = bufio.NewReader(stdout).ReadString('\n')
 	require.NoError(tb, err, "the engine has not started")
@@ -92,6 +96,8 @@ func (e *Engine) command(tb testing.TB) *exec.Cmd {
 
 // serveEngine is that process. It serves until its input ends.
 func serveEngine(config string) error {
+	// An engine with shards may write to the socket of one that has stopped. It does that outside of Go, where the signal ends the process.
+	signal.Ignore(syscall.SIGPIPE)
 	var e Engine
 	if err := json.Unmarshal([]byte(config), &e); err != nil {
 		return err

@@ -58,10 +58,12 @@ func isTradedFor(p *recommender.Policy, d recommender.Decision, r size.Resource)
 	return d.Target.CPUMillis < d.Current.CPUMillis || d.Target.MemoryBytes < d.Current.MemoryBytes
 }
 
-// isHeldTrade reports whether a service keeps its size because the recommended one has more of a resource, but less of the other one.
-func isHeldTrade(d recommender.Decision, r size.Resource) bool {
-	isTrade := d.Recommended.CPUMillis < d.Current.CPUMillis || d.Recommended.MemoryBytes < d.Current.MemoryBytes
-	return isTrade && d.Recommended.Get(r) > d.Current.Get(r) && isSamePair(d.Target, d.Current)
+// waitsForOtherResource reports whether a raise that is not urgent is held back together with the change of the other resource, which a
+// coupled policy makes with it.
+func waitsForOtherResource(d recommender.Decision, r size.Resource) bool {
+	changesBoth := d.Recommended.CPUMillis != d.Current.CPUMillis && d.Recommended.MemoryBytes != d.Current.MemoryBytes
+	isHeldRaise := d.Recommended.Get(r) > d.Current.Get(r) && isSamePair(d.Target, d.Current)
+	return changesBoth && isHeldRaise && !d.Adjustments[r].Urgent
 }
 
 // decideTwice returns the decision for a service, and the one that follows when the service has got its target.
@@ -93,7 +95,7 @@ func TestFurtherSignOfShortageLowersNoTarget(t *testing.T) {
 				if r != short && isCoupled { // A coupled size may trade one resource for the other.
 					continue
 				}
-				if isCoupled && isHeldTrade(after, r) { // It needs more than before, and the only size with that much has to wait.
+				if isCoupled && waitsForOtherResource(after, r) {
 					require.GreaterOrEqual(t, after.Recommended.Get(r), before.Target.Get(r), "%s: %+v\n%+v", sign, before, after)
 					continue
 				}

@@ -457,6 +457,10 @@ func furtherSteps(h *recommender.History, first, second recommender.Decision) (s
 	if first.Target.Replicas < first.Current.Replicas && second.Need.CPUMillis > first.Need.CPUMillis {
 		steps = append(steps, "the replicas that are left need more CPU")
 	}
+	lacksData := func(d recommender.Decision) bool { return slices.Contains(reasonCodes(d), reason.MissingData) }
+	if first.Target.MemoryBytes < first.Current.MemoryBytes && lacksData(first) && !lacksData(second) {
+		steps = append(steps, "usage that was too low to be true fits the smaller size")
+	}
 	// A size is recorded only when all replicas have it, so a sample just before a raise may be from a replica that had it already.
 	wasAboveLimit := slices.ContainsFunc(h.Since(h.Now.Add(-3*slot)), func(s recommender.Slot) bool {
 		return first.CurrentLimits.CPUMillis > 0 && s.CPUMillis > 2*first.CurrentLimits.CPUMillis

@@ -221,8 +221,9 @@ func (d *draft) overrideCause(r size.Resource) string {
 	// A pin or a minimum has ended, and the resource returns to its earlier amount.
 	isUrgentRaise := d.isUrgent(r) && d.raises(r)
 	hasOwnCause := isUrgentRaise || (d.exactPin(r) != nil && !d.isReverting(r))
-	if i := slices.IndexFunc(moving, d.isReverting); i >= 0 && !hasOwnCause {
-		return d.endCode(moving[i])
+	ownFirst := append([]size.Resource{r}, moving...)
+	if i := slices.IndexFunc(ownFirst, d.isReverting); i >= 0 && !hasOwnCause {
+		return d.endCode(ownFirst[i])
 	}
 	if !d.raises(r) && d.followsPin(r) {
 		return reason.Pinned

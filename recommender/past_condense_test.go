@@ -72,6 +72,9 @@ func TestCondensedChangesLeadToTheSameDecision(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
 		p.MinHours = nil // Condense does not know the policy, by whose hours the author of a raise without a stored target is guessed.
+		h.Incidents = slices.DeleteFunc(h.Incidents, func(t recommender.Incident) bool { // Nor does it know these, which guide that guess too.
+			return t.Kind.IsCPU() && h.Now.Sub(t.Time) > recommender.CondenseAfter
+		})
 		flag := func(name string) bool { return rapid.Bool().Draw(t, name) }
 		past := restlessPast{
 			cpu: flag("CPU changes"), limit: flag("with its limit"), replicas: flag("replicas change"), sleep: flag("it sleeps"),

@@ -71,8 +71,9 @@ func (p restlessPast) changes(random *rand.Rand, around recommender.Change, now 
 func TestCondensedChangesLeadToTheSameDecision(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, h := drawService(t)
-		p.MinHours = nil // Condense does not know the policy, by whose hours the author of a raise without a stored target is guessed.
-		h.Incidents = slices.DeleteFunc(h.Incidents, func(t recommender.Incident) bool { // Nor does it know these, which guide that guess too.
+		// The author of a raise without a stored target is guessed from the policy's hours and from shortages of CPU. Condense knows neither.
+		p.MinHours = nil
+		h.Incidents = slices.DeleteFunc(h.Incidents, func(t recommender.Incident) bool {
 			return t.Kind.IsCPU() && h.Now.Sub(t.Time) > recommender.CondenseAfter
 		})
 		flag := func(name string) bool { return rapid.Bool().Draw(t, name) }

@@ -1,12 +1,14 @@
 # The test suites. .ci/run says which of them are the gate, and to which group each of the others belongs.
 
 # Property tests use a fixed seed. RAPID_SEED=0 picks a random one.
+# Go's cache of results does not notice the seed, which rapid reads before the tests begin. So a run with another one needs -count=1.
 export RAPID_SEED ?= 1
+uncached = $(if $(filter-out 1,$(RAPID_SEED)),-count=1)
 
 # $(call go_test,SUITE) is `go test` in a suite. If RESULTS names a directory, it records there which tests have run, for `make audit`.
 # The linter runs all of vet's checks.
 RESULTS ?=
-go_test = TIDEMARK_SUITE=$1 $(if $(RESULTS),$(GOTESTSUM) --format pkgname --hide-summary skipped --jsonfile "$$(mktemp $(abspath $(RESULTS))/$1.XXXXXX.json)" --,go test) -vet=off
+go_test = TIDEMARK_SUITE=$1 $(if $(RESULTS),$(GOTESTSUM) --format pkgname --hide-summary skipped --jsonfile "$$(mktemp $(abspath $(RESULTS))/$1.XXXXXX.json)" --,go test) -vet=off $(uncached)
 race_test = CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(call go_test,$1) -race -shuffle=on -timeout 30m
 
 # $(call packages,PATTERN) lists the folders in PKG, outside internal/e2e, that have tests and an import that matches the pattern.
@@ -75,7 +77,7 @@ new_seeds = $(shell shuf -i 2-1000000000 -n $1)
 test-properties: ## Run the quick properties of the recommender with each of SEEDS.
 	@for seed in $(SEEDS); do \
 	  echo "RAPID_SEED=$$seed"; \
-	  RAPID_SEED=$$seed $(call go_test,quick) $(call only_matching,rapid\.(Make)?Check,./recommender) ./recommender $(ARGS) || exit; \
+	  RAPID_SEED=$$seed $(call go_test,quick) -count=1 $(call only_matching,rapid\.(Make)?Check,./recommender) ./recommender $(ARGS) || exit; \
 	done
 
 NEW_SEED := $(call new_seeds,1)
@@ -84,7 +86,7 @@ NEW_SEED := $(call new_seeds,1)
 test-seeds: engine ## Run the property tests with new seeds, and the quick tests in a random order. NEW_SEED=N repeats the first seed.
 	@$(MAKE) --no-print-directory test ARGS="-shuffle=on $(ARGS)"
 	@echo "NEW_SEED=$(NEW_SEED)"
-	@RAPID_SEED=$(NEW_SEED) $(call go_test,seeds) -timeout 30m $(call packages,pgregory.net.rapid) $(ARGS)
+	@RAPID_SEED=$(NEW_SEED) $(call go_test,seeds) -count=1 -timeout 30m $(call packages,pgregory.net.rapid) $(ARGS)
 	@$(MAKE) --no-print-directory test-access RAPID_SEED=$(NEW_SEED)
 	@$(MAKE) --no-print-directory test-properties SEEDS="$(call new_seeds,20)"
 

@@ -192,7 +192,7 @@ test("another profile is drawn over the history and scored", async ({ page, flee
   await page.goto(`${fleet.url}#/services/lab/warehouse`);
   await link(page, "stable").click();
   await expect(page).toHaveURL(/profile=stable/);
-  await expect(button(chart(page, "CPU"), /^With stable/)).toHaveText("With stable 3.8 cores");
+  await expect(button(chart(page, "CPU"), /^With stable/)).toHaveText("With stable 3.78 cores");
   const scores = table(page, "Comparison");
   await expect(cells(scores, "What happened")).toHaveText(["69%", "0 min/day", "75%", "0 min/day", "0", "0"]);
   const idleCPU = async (name: string) => parseInt(await cells(scores, name).nth(2).innerText());
